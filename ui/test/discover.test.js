@@ -3,22 +3,23 @@ import { mkdtemp, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
-import AxeBuilder from "@axe-core/playwright";
 import { stringify } from "yaml";
-import { bin, keepOnFailure, startBrowser, until } from "./cluster.js";
+import { startJourney } from "./browser.js";
+import { keepOnFailure, until } from "./cluster.js";
 import { forward, startHost, succeeds } from "./host.js";
+import { readCrashedServiceLog } from "./logs.js";
 import { freeAddress } from "./ports.js";
 
 const skip = process.getuid() !== 0 && "needs root to start systemd in namespaces";
 
-test("an empty cluster discovers and observes a running nginx", { skip }, async (t) => {
+test("from an empty cluster through discovery, a crash and a drain", { skip }, async (t) => {
   const dir = keepOnFailure(await mkdtemp(join(tmpdir(), "forestall-discover-")));
   const [shell, web] = [await startHost(t, dir), await freeAddress()];
   const write = (name, value) => writeFile(join(dir, `${name}.yaml`), stringify(value));
-  const start = async (name, config) => {
+  const start = async (program, name, config) => {
     await write(name, { ...config, data_dir: `/var/lib/${name}` });
     await shell(
-      `systemd-run --unit ${name} -p StandardError=file:${dir}/${name}.log forestall-${name} -config ${dir}/${name}.yaml`,
+      `systemd-run --unit ${name} -p Delegate=yes -p StandardError=file:${dir}/${name}.log forestall-${program} -config ${dir}/${name}.yaml`,
     );
   };
   const listen = "127.0.0.1:7400";
@@ -30,7 +31,8 @@ test("an empty cluster discovers and observes a running nginx", { skip }, async 
     "mkdir /var/{log,lib}/nginx; systemctl start nginx; forestall-server init -cluster ui -servers s1 -out trust",
   );
   const nginx = await shell("systemctl show -p MainPID nginx");
-  await start("server", {
+  await start("server", "s1", {
+    profile: "fast",
     id: "s1",
     tls_dir: join(dir, "trust/s1"),
     listen,
@@ -38,46 +40,98 @@ test("an empty cluster discovers and observes a running nginx", { skip }, async 
     bootstrap_expect: 1,
     web: { listen: web },
   });
-  const browser = await startBrowser();
-  t.after(() => browser.close());
-  await write("east", { schema: "forestall.environment/v1", id: "east", failure_domain: ["east"] });
-  await until("the server", () => succeeds(cli("environment apply -f east.yaml")));
-  await cli("token create --role agent --environment east >token");
-  await start("agent", {
-    schema: "forestall.agent/v1",
-    node: "web-1",
-    address: "127.0.0.1",
-    servers: [listen],
-    gossip: "127.0.0.1:7501",
-    join_token_file: join(dir, "token"),
-  });
+  const ui = await startJourney(t);
+  const { button, link, field, panel, dialog, see, visit, get, capture, inspect, act, step } = ui;
+
+  async function addNode(node, environment, port) {
+    await write(environment, { schema: "forestall.environment/v1", id: environment, failure_domain: [environment] });
+    await until("the server", () => succeeds(cli(`environment apply -f ${environment}.yaml`)));
+    await cli(`token create --role agent --environment ${environment} >${node}.token`);
+    await start("agent", node, {
+      schema: "forestall.agent/v1",
+      node,
+      address: "127.0.0.1",
+      servers: [listen],
+      gossip: `127.0.0.1:${port}`,
+      join_token_file: join(dir, `${node}.token`),
+    });
+    await until(node, async () =>
+      JSON.parse(await cli("node list -o json")).nodes.some((n) => n.id === node && n.connected),
+    );
+  }
+
+  await addNode("web-1", "east", 7501);
   await forward(t, shell, dir, web);
-  await until("the agent", async () => JSON.parse(await cli("node list -o json")).nodes[0]?.connected);
+  const page = await ui.open((await cli("ui")).match(/http\S+#code=\S+/)[0]);
+  const resources = async () => (await get("/v1/groups/billing")).group.resources;
 
-  const context = await browser.newContext({ viewport: { width: 1360, height: 700 }, reducedMotion: "reduce" });
-  context.setDefaultTimeout(90_000);
-  const page = await context.newPage();
-  const click = (name, within = page) => within.getByRole("button", { name, exact: true }).click();
-  const see = (text) => page.getByText(text).first().waitFor();
-  const screenshot = (name) => page.screenshot({ path: join(bin, "screenshots", `${name}.png`), caret: "initial" });
+  await step("nginx is discovered and observed", async () => {
+    await see("Start with what already runs");
+    await inspect("overview-empty");
+    await button("Discover workloads").click();
+    await see("nginx.service");
+    assert.equal(await page.locator("tbody tr").count(), 1, "Forestall's own units must not be listed");
+    await inspect("discover");
+    await button("Observe").click();
+    await see("autonomy: observe");
+    await button("Observe", dialog()).click();
+    await see("Group created");
+    await button("Search again").click();
+    await see("group nginx already manages it");
+    await until(
+      "nginx to be observed",
+      async () => (await get("/v1/groups/nginx")).group.resources?.[0].state === "Active",
+    );
+  });
 
-  await page.goto((await cli("ui")).match(/http\S+#code=\S+/)[0]);
-  await see("Start with what already runs");
-  await screenshot("discover-empty");
-  await click("Discover workloads");
-  await see("nginx.service");
-  assert.equal(await page.locator("tbody tr").count(), 1, "Forestall's own units must not be listed");
-  assert.deepEqual((await new AxeBuilder({ page }).setLegacyMode().analyze()).violations, []);
-  await click("Observe");
-  await see("autonomy: observe");
-  await screenshot("discover");
-  await click("Observe", page.getByRole("dialog"));
-  await see("Group created");
-  await page.setViewportSize({ width: 390, height: 700 });
-  await screenshot("discover-phone");
-  await click("Search again");
-  await see("group nginx already manages it");
-  await page.goto(`http://${web}/ui/groups/nginx`);
-  await page.getByRole("region", { name: "Topology" }).getByText("Active", { exact: true }).first().waitFor();
-  assert.equal(await shell("systemctl show -p MainPID nginx"), nginx);
+  await step("a crashed service shows its log, its probes and the traceback, and no traffic", async () => {
+    await addNode("web-2", "west", 7502);
+    await readCrashedServiceLog({ ...ui, page, dir, cli });
+  });
+
+  await step("a node is drained, with a replacement and a progress page", async () => {
+    await until("the service to recover", async () => {
+      const { state, operation } = (await get("/v1/groups/billing")).group;
+      return ["Active", "Degraded"].includes(state) && !operation;
+    });
+    await visit("Nodes");
+    await button("Drain", panel("Agents").getByRole("row", { name: "web-2" })).click();
+    await see("switch over", dialog());
+    await ui.confirm("Drain");
+    await see("0 of 1 groups moved");
+    await inspect("drain");
+    await see("1 of 1 groups moved");
+    assert.equal((await resources()).find((r) => r.role === "serving").node, "web-1");
+    await act("End maintenance");
+  });
+
+  await step("an evacuated datacenter lists the groups that stay", async () => {
+    await cli("federation token other");
+    await visit("Datacenters");
+    await act("Evacuate");
+    for (const name of ["nginx", "billing"]) await see("Stays", panel("Evacuation of ui").getByRole("row", { name }));
+    await capture("datacenters-evacuated");
+  });
+
+  await step("deleting a group stops its resources only on request", async () => {
+    const { address } = (await resources()).find((r) => r.role === "serving");
+    const listens = () => succeeds(shell(`: </dev/tcp/${address.replace(":", "/")}`));
+    assert.ok(await listens());
+    for (const id of ["nginx", "billing"]) {
+      await visit("Overview");
+      await link(id, panel("Groups by risk")).click();
+      await button("Delete").click();
+      if (id === "billing") await field("Resources").selectOption("Stop and remove them");
+      await see("web-1", dialog());
+      assert.ok(await button("Delete", dialog()).isDisabled());
+      await field(`Type ${id} to confirm`).fill(id);
+      if (id === "billing") await inspect("action-delete");
+      await button("Delete", dialog()).click();
+      await see("This group was deleted");
+    }
+    assert.ok(!(await listens()));
+    assert.equal(await shell("systemctl show -p MainPID nginx"), nginx);
+  });
+
+  await ui.finish();
 });

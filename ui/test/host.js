@@ -3,7 +3,7 @@ import { once } from "node:events";
 import { existsSync } from "node:fs";
 import { chmod, mkdtemp, readFile } from "node:fs/promises";
 import { connect, createServer } from "node:net";
-import { join, resolve } from "node:path";
+import { dirname, join, resolve } from "node:path";
 import { pipeline } from "node:stream";
 import { bin, run, until } from "./cluster.js";
 
@@ -15,7 +15,7 @@ export const succeeds = (promise) =>
 
 /**
  * Boots the disposable systemd host of test/lab/systemd, with nginx installed and its own network.
- * It shares dir and the built programs. The result runs a shell script in the host, in dir.
+ * It shares dir, the built programs and Node.js. The result runs a shell script in the host, in dir.
  */
 export async function startHost(t, dir) {
   const mount = await run("findmnt", ["-n", "-f", "-t", "cgroup2", "-o", "TARGET"]);
@@ -24,7 +24,14 @@ export async function startHost(t, dir) {
   const script = `echo 0 >"$1/cgroup.procs" && exec setpriv --pdeathsig KILL unshare --kill-child --pid --net --uts --ipc --cgroup --mount bash "$2"`;
   const init = resolve(bin, "../test/lab/systemd/init.sh");
   const ROOT = await mkdtemp(join(dir, "root"));
-  const env = { PATH: process.env.PATH, ROOT, COPY: "/etc/nginx", SHARE: `${dir}\n${bin}`, UNITS: "nginx.service" };
+  const node = process.execPath.startsWith("/usr/") ? "" : dirname(process.execPath);
+  const env = {
+    PATH: process.env.PATH,
+    ROOT,
+    COPY: "/etc/nginx",
+    SHARE: `${dir}\n${bin}\n${node}`,
+    UNITS: "nginx.service",
+  };
   const boot = spawn("bash", ["-c", script, "boot", cgroup, init], { env, stdio: ["ignore", "ignore", "inherit"] });
   const exited = once(boot, "exit");
   t.after(async () => {

@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { writeFile } from "node:fs/promises";
+import { rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { stringify } from "yaml";
 
@@ -17,36 +17,48 @@ const [host, port] = address.split(":");
 require("http").createServer((_, response) => response.end()).listen(port, host);
 `;
 
-/** Starts a service, crashes it, and reads its probes and its log in the UI and the CLI. */
-export async function readCrashedServiceLog({ cluster, page, panel, see, inspect }) {
-  const [file, trigger] = ["billing.yaml", "billing.crash"].map((name) => join(cluster.dir, name));
+/** Starts a service, crashes it, reads its probes and its log in the UI and the CLI, and restarts it. */
+export async function readCrashedServiceLog({ dir, cli, page, url, field, link, panel, see, inspect, confirm }) {
+  const [file, trigger] = ["billing.yaml", "billing.crash"].map((name) => join(dir, name));
   const spec = {
     schema: "forestall.group/v1",
     id: "billing",
     kind: "service",
     driver: "process",
     writer_policy: "multi",
-    home: "east",
+    home: "west",
+    standbys: [{ environment: "east" }],
     process: { command: [process.execPath, "-e", program, "${address}", trigger] },
     probes: [{ name: "home", type: "http", http: { path: "/" } }],
   };
   await writeFile(file, stringify(spec));
-  await cluster.cli("group", "apply", "-f", file, "--wait");
-  await page.goto(new URL("/ui/groups/billing", page.url()).href);
+  await cli(`group apply -f ${file} --wait`);
+  await page.goto(url("/ui/groups/billing"));
   await see("Passing", panel("Probes"));
   await see(String.raw`<b>started</b> \x1b[2J`, panel("Logs"));
 
   await writeFile(trigger, "");
   await see('Error: no such table: "orders"', panel("Logs"));
   await see("Failing", panel("Probes"));
-  await page.locator("samp", { hasText: 'no such table: "orders"' }).first().waitFor();
+  await page.locator(".notice samp", { hasText: 'no such table: "orders"' }).first().waitFor();
+  await see("Failed, not serving", panel("Traffic"));
+  const selected = page.waitForResponse(/\/logs\?resource=billing-1&tail=1000/);
+  await field("Log of").selectOption("billing-1");
+  await field("Log length").selectOption("1000");
+  await selected;
+  await see("no such table", panel("Logs"));
   await inspect("group-crashed");
-  const log = await cluster.cli("logs", "billing");
+  const log = await cli("logs billing");
   for (const line of [
     String.raw`stdout | <b>started</b> \x1b[2J`,
     String.raw`stdout | caf\xe9`,
     "stderr | Error: no such",
   ])
     assert.ok(log.includes(`billing-1 ${line}`), log);
-  assert.match(await cluster.cli("group", "probes", "billing"), /billing-1 +home +\S+ +failing .*refused/);
+  assert.match(await cli("group probes billing"), /billing-1 +home +\S+ +failing .*refused/);
+  assert.match(await cli("group describe billing"), /not serving: failed/);
+
+  await rm(trigger);
+  await link("Start the restart", panel("Explanation")).click();
+  await confirm("Restart");
 }

@@ -3,10 +3,9 @@ import { spawn } from "node:child_process";
 import { copyFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test } from "node:test";
-import AxeBuilder from "@axe-core/playwright";
 import { parse, stringify } from "yaml";
-import { bin, run, startBrowser, startCluster, until } from "./cluster.js";
-import { readCrashedServiceLog } from "./logs.js";
+import { desktop, phone, startJourney } from "./browser.js";
+import { bin, run, startCluster, until } from "./cluster.js";
 import { freeAddress, reserve } from "./ports.js";
 
 const shop = join(bin, "shop");
@@ -14,63 +13,18 @@ const markup = '<img src=x onerror="alert(1)"> & <b>text</b>';
 
 // The steps build on each other. Screenshots go to bin/screenshots.
 test("web UI against a real cluster", async (t) => {
-  const browser = await startBrowser();
-  t.after(() => browser.close());
+  const ui = await startJourney(t);
+  const { open, url, button, link, field, panel, dialog, see, visit, get, capture, inspect, confirm, act, step } = ui;
   const cluster = await startCluster();
   t.after(() => cluster.stop());
-  const problems = [];
   const listen = await freeAddress();
-
-  async function open(url) {
-    const context = await browser.newContext({
-      viewport: { width: 1360, height: 900 },
-      reducedMotion: "reduce",
-      ignoreHTTPSErrors: true,
-    });
-    context.setDefaultTimeout(90_000);
-    const page = await context.newPage();
-    page.on("pageerror", (error) => problems.push(error.stack));
-    page.on("console", (message) => /Content Security Policy/.test(message.text()) && problems.push(message.text()));
-    page.on("request", (request) => new URL(request.url()).hostname !== "127.0.0.1" && problems.push(request.url()));
-    await page.goto(url);
-    return page;
-  }
-
   let page = await open(cluster.link);
-  const url = (path) => new URL(path, page.url()).href;
-  const button = (name, within = page) => within.getByRole("button", { name, exact: true });
-  const field = (name) => page.getByLabel(name, { exact: true });
-  const panel = (name) => page.getByRole("region", { name, exact: true });
-  const dialog = () => page.getByRole("dialog");
-  const see = (text, within = page) => within.getByText(text).first().waitFor();
-  const visit = (name) => page.getByRole("navigation").getByRole("link", { name }).click();
-  const get = async (path) => (await page.request.get(url(path))).json();
   const idle = () => until("the operation to end", async () => !(await get("/v1/groups/shop")).group.operation);
-  const screenshot = (name) =>
-    page.screenshot({ path: join(bin, "screenshots", `${name}.png`), fullPage: true, caret: "initial" });
+  const focused = (locator) => locator.and(page.locator(":focus")).waitFor();
 
-  async function inspect(name) {
-    await field("Loading").first().waitFor({ state: "detached" });
-    await screenshot(name);
-    const { violations } = await new AxeBuilder({ page })
-      .setLegacyMode()
-      .options({ resultTypes: ["violations"], preload: false })
-      .analyze();
-    for (const v of violations.filter((v) => v.impact === "serious" || v.impact === "critical"))
-      problems.push(`${name}: ${v.id}: ${v.nodes[0].html}: ${v.nodes[0].failureSummary}`);
-    if (await page.evaluate(() => document.documentElement.scrollWidth > innerWidth))
-      problems.push(`${name}: the page is wider than the window`);
-  }
-
-  async function confirm(name, reason = "test") {
-    await dialog().getByLabel("Reason").fill(reason);
-    await button(name, dialog()).click();
-    await dialog().waitFor({ state: "detached" });
-  }
-
-  async function act(name, reason) {
-    await button(name).first().click();
-    await confirm(name, reason);
+  async function openShop() {
+    await visit("Overview");
+    await link("shop", panel("Groups by risk")).click();
   }
 
   async function apply() {
@@ -79,17 +33,7 @@ test("web UI against a real cluster", async (t) => {
     await panel("Topology").waitFor();
   }
 
-  let failed = false;
-  const step = (name, body) =>
-    t.test(name, { skip: failed && "an earlier step failed" }, () =>
-      body().catch(async (error) => {
-        failed = true;
-        await screenshot("failure");
-        throw error;
-      }),
-    );
-
-  await step("the link signs in once, with a protected cookie", async () => {
+  await step("the link signs in with a protected cookie", async () => {
     await see("No groups yet");
     assert.ok(!page.url().includes("code="));
     const [cookie] = await page.context().cookies();
@@ -103,13 +47,6 @@ test("web UI against a real cluster", async (t) => {
       (await page.request.get(url("/ui/nodes"))).headers()["content-security-policy"],
       /default-src 'none'; script-src 'self';/,
     );
-    await inspect("overview-empty");
-    const first = page;
-    page = await open(cluster.link);
-    await see("already used");
-    await inspect("sign-in");
-    await page.close();
-    page = first;
   });
 
   await step("the forecast shows the hosts before there is any group", async () => {
@@ -117,7 +54,7 @@ test("web UI against a real cluster", async (t) => {
     await panel("Forecast").getByRole("link", { name: "Show charts" }).click();
     await page.getByRole("img", { name: "of Node east-1 over time" }).first().locator("canvas").waitFor();
     await see("set monitoring.prometheus");
-    await inspect("forecast-empty");
+    await capture("forecast-empty");
     await visit("Overview");
   });
 
@@ -126,7 +63,11 @@ test("web UI against a real cluster", async (t) => {
     await field("Name").fill("shop");
     await field("Home environment").selectOption("east");
     await field("Client address").fill(listen);
-    await field("Command").fill("${artifact}\nserve\n--listen\n${address}\n--data\n${data}");
+    await field("Command").fill("${artifact} serve --listen ${address} --data ${data}");
+    await field("Environment variables").fill("MODE=a=b c\nLEVEL=010");
+    await field("Start timeout").fill("2m");
+    await field("Metrics path").fill("/metrics");
+    await field("Trusted proxies").fill("balancer");
     await field("Routing nodes").fill("west-1");
     await field("Horizon").fill("2m");
     await field("Release").fill(shop);
@@ -135,24 +76,48 @@ test("web UI against a real cluster", async (t) => {
     await field("Path").fill("/healthz");
     await button("Add rule").click();
     await field("Keep these standbys at all times").uncheck();
+    await field("From a score of").fill("30");
     await field("Autonomy").selectOption("approve");
     await field("Pre-provision at").fill("90");
     await button("Review changes").click();
     await field("Pre-provision at").and(page.locator("[aria-invalid=true]")).waitFor();
+    await field("Trusted proxies").and(page.locator("[aria-invalid=true]")).waitFor();
     await inspect("editor-form");
+    await field("Trusted proxies").clear();
     await field("Pre-provision at").fill("35");
     await button("Review changes").click();
     await see(/\+\s+preprovision: 35/, dialog());
     await see("Dry-run plan", dialog());
+    await see("read as one program name", dialog());
     await inspect("editor-review");
     assert.equal((await get("/v1/groups")).groups, undefined);
-    await button("Apply").click();
+    await button("Back").click();
+    await button("Split at spaces").click();
+    await apply();
     await see("Active", panel("Topology"));
-    await see("Remedy:");
+    const { spec } = (await get("/v1/groups/shop")).group;
+    assert.deepEqual(
+      [spec.process.command.length, spec.process.env, spec.start_timeout, spec.metrics.path],
+      [6, { MODE: "a=b c", LEVEL: "010" }, "120s", "/metrics"],
+    );
+  });
+
+  await step("the score chart and the overview use the standby rule's threshold", async () => {
+    assert.match(await field("Failure Score over time").getAttribute("aria-description"), /^Pre-provision at 30, Move/);
+    assert.equal((await get("/v1/group-summaries")).groups[0].preprovision, 30);
+  });
+
+  await step("a remedy opens the editor at its field, in the form or in YAML", async () => {
+    await link("Edit the standby rules").click();
+    await focused(button("Add rule"));
+    await page.goto(url("/ui/groups/shop/edit?field=policy.windows"));
+    await focused(field("Group spec"));
+    assert.equal(await field("Group spec").evaluate((e) => e.value.slice(e.selectionStart, e.selectionEnd)), "policy:");
+    await link("Discard").click();
   });
 
   await step("a concurrent edit is detected, and YAML and form edits are both kept", async () => {
-    await page.getByRole("link", { name: "Edit" }).click();
+    await link("Edit").click();
     await field("Move at").fill("70");
     const { spec } = (await get("/v1/groups/shop")).group;
     spec.listen.hold_max = 77;
@@ -183,15 +148,17 @@ test("web UI against a real cluster", async (t) => {
     );
   });
 
-  await step("a switchover without a standby shows why it is refused", async () => {
+  await step("a switchover without a standby is refused, with a button for the remedy", async () => {
     await button("Switchover").click();
     await see("would be refused", dialog());
     assert.ok(await button("Switchover", dialog()).isDisabled());
     await inspect("action-refused");
-    await page.keyboard.press("Escape");
+    await link("Add a standby", dialog()).click();
+    await see("Add standby: shop");
+    await button("Back", dialog().filter({ hasText: "Add standby: shop" })).click();
   });
 
-  await step("a leak raises the score, and the approved move completes", async () => {
+  await step("a leak raises the score, and the move is approved on a phone", async () => {
     const load = spawn(shop, ["load", "--target", listen, "--rate", "20"], { stdio: ["pipe", "ignore", "ignore"] });
     t.after(() => load.kill("SIGKILL"));
     const score = async () => Number(await field("Failure Score of shop-1").getAttribute("aria-valuenow"));
@@ -204,27 +171,43 @@ test("web UI against a real cluster", async (t) => {
     const leak = page.getByRole("region", { name: /^memory\.\w+ of shop-1 on / }).first();
     await see("Reaches the limit", leak);
     await see(/^Plan: .*approval/, leak);
-    await screenshot("forecast-leak");
+
     await visit("Overview");
     await see("Switchover", panel("Pending approvals"));
-    await inspect("overview");
-    await button("Approve").click();
+    await link("Open the operation", panel("Alerts")).waitFor();
+    await capture("overview-approval");
+    await ui.resize(phone);
+    const tap = async (target) => {
+      const { x, width } = await target.boundingBox();
+      assert.ok(x >= 0 && x + width <= phone.width, "the button is cut off");
+      await target.tap();
+    };
+    await tap(button("Approve"));
     await see("shop-1 → shop-2", dialog());
-    await confirm("Approve");
+    await dialog().getByLabel("Reason").fill("from a phone");
+    await tap(button("Approve", dialog()));
+    await dialog().waitFor({ state: "detached" });
+    await ui.resize(desktop);
     await panel("Groups by risk").getByRole("link", { name: "shop" }).click();
     await field("Traffic to shop-2").and(page.locator('[aria-valuenow="100"]')).waitFor();
     await idle();
     await see("Succeeded", panel("Operations").getByRole("row", { name: "Switchover" }));
     await inspect("group");
+  });
+
+  await step("each step of the timeline shows its own result", async () => {
     await panel("Operations").getByRole("link", { name: "Switchover" }).first().click();
-    await panel("Timeline").waitFor();
+    await see("approved by", panel("Timeline"));
+    const text = await page.getByRole("main").innerText();
+    assert.match(text, /Ramp-50\s+[\d.,]+ m?s\s+shop-2 passed at 50 % of traffic/);
+    assert.doesNotMatch(text, /approval needed/);
     await act("Mark true");
     await see("True prediction");
     await inspect("operation");
   });
 
   await step("actions work by keyboard, and users' text stays text", async () => {
-    await page.goto(url("/ui/groups/shop"));
+    await openShop();
     await button("Pause").press("Enter");
     await dialog().locator("input:focus").waitFor();
     await page.keyboard.insertText(markup);
@@ -241,7 +224,7 @@ test("web UI against a real cluster", async (t) => {
   await step("a rollout shows its canary comparison and can be cancelled", async () => {
     const release = join(cluster.dir, "shop-2.0");
     await copyFile(shop, release);
-    await page.goto(url("/ui/groups/shop"));
+    await openShop();
     await idle();
     await button("Rollout").click();
     await dialog().getByLabel("New release").fill(release);
@@ -256,17 +239,29 @@ test("web UI against a real cluster", async (t) => {
     await inspect("rollout");
     await act("Cancel operation");
     await see(/^Rolled back$/, panel("Timeline"));
+    await see("Interrupted", panel("Timeline"));
   });
 
-  await step("a drill and a failover run from their plans", async () => {
-    await page.goto(url("/ui/groups/shop"));
+  await step("after a move, a new standby defaults to another failure domain", async () => {
+    await openShop();
     await button("Add standby").click();
-    await field("Environment").selectOption("east");
+    await see(/on east-\d in east/, dialog());
+    assert.equal(await dialog().getByText("overrides the guard").count(), 0);
+    await field("Environment").selectOption("west");
+    await see("one outage could stop both", dialog());
+    await capture("action-add-standby");
+    await field("Environment").selectOption("");
     await confirm("Add standby");
     await see("all routers of the group would be lost with west-1", panel("Protection"));
     await see("Checked at", panel("Protection"));
     await see("Loss of the environment", panel("Protection"));
-    await screenshot("protection");
+
+    await link("Edit the routing nodes").click();
+    await focused(field("Routing nodes"));
+    await link("Discard").click();
+  });
+
+  await step("a drill and a failover run from their plans", async () => {
     for (const name of ["Drill", "Failover"]) {
       await idle();
       await act(name);
@@ -274,23 +269,8 @@ test("web UI against a real cluster", async (t) => {
     }
   });
 
-  await step("a node is drained, with a replacement and a progress page", async () => {
-    await idle();
-    const serving = async () => (await get("/v1/groups/shop")).group.resources.find((r) => r.role === "serving").node;
-    const node = await serving();
-    await visit("Nodes");
-    await button("Drain", panel("Agents").getByRole("row", { name: node })).click();
-    await see("switch over", dialog());
-    await confirm("Drain");
-    await see("0 of 1 groups moved");
-    await inspect("drain");
-    await see("1 of 1 groups moved");
-    assert.notEqual(await serving(), node);
-    await act("End maintenance");
-  });
-
-  await step("every page renders, also in the dark theme and at phone width", async () => {
-    for (const name of ["Operations", "Rollouts", "Nodes", "Models", "Events"]) {
+  await step("every page renders at both widths, and in the dark theme", async () => {
+    for (const name of ["Overview", "Operations", "Rollouts", "Nodes", "Models", "Events"]) {
       await visit(name);
       await page.getByRole("table").first().waitFor();
       await inspect(name.toLowerCase());
@@ -300,32 +280,30 @@ test("web UI against a real cluster", async (t) => {
       await page.getByRole("heading", { level: 1, name }).waitFor();
       await inspect(name.toLowerCase());
     }
+    await button("Rotate keys").click();
+    await see("clients will stop trusting", dialog());
+    await capture("action-rotate");
+    await dialog().getByLabel("Grace period").fill("24");
+    await dialog().getByText("clients will stop trusting").waitFor({ state: "detached" });
+    await button("Back").click();
     await visit("Nodes");
     await button("Run checks").click();
     await page.getByRole("cell", { name: "host 127.0.0.1" }).waitFor();
-    await inspect("checks");
+    await capture("checks");
     await button("Dark theme").click();
-    await page.setViewportSize({ width: 390, height: 800 });
-    for (const [name, path] of Object.entries({
-      overview: "",
-      forecast: "forecast",
-      editor: "groups/shop/edit",
-      group: "groups/shop",
-    })) {
-      await page.goto(url(`/ui/${path}`));
-      await page.getByRole("heading", { level: 1 }).waitFor();
-      await inspect(`phone-${name}`);
-    }
-    await button("Sign out").click();
-    await see("Sign in to Forestall");
-    await page.close();
+    await openShop();
+    await field("Failure Score over time").waitFor();
+    await capture("group-dark");
+    await ui.resize(phone);
+    await ui.audit("group-dark-phone");
   });
 
-  await step("a crashed service shows its log, its probes and the reason", async () => {
-    page = await open(await cluster.cli("ui"));
-    await panel("Forecast").waitFor();
-    await readCrashedServiceLog({ cluster, page, panel, see, inspect });
-    await page.close();
+  await step("signing out ends the session, and the link works only once", async () => {
+    await button("Sign out").click();
+    await see("Sign in to Forestall");
+    page = await open(cluster.link);
+    await see("already used");
+    await inspect("sign-in");
   });
 
   await step("a viewer on the main port cannot act, and loses the session when revoked", async () => {
@@ -339,7 +317,7 @@ test("web UI against a real cluster", async (t) => {
     await see("requires the operator role", panel("Logs"));
     assert.equal((await page.request.get(url("/v1/groups/shop/logs"))).status(), 403);
     assert.ok((await page.context().cookies())[0].secure);
-    for (const name of ["Switchover", "Failover", "Drill", "Rollout", "Pause", "Maintenance"])
+    for (const name of ["Switchover", "Failover", "Drill", "Rollout", "Pause", "Maintenance", "Delete"])
       assert.ok(await button(name).isDisabled(), name);
     const response = await page.request.post(url("/v1/groups/shop/operations"), {
       data: { kind: "drill", reason: "test" },
@@ -347,7 +325,6 @@ test("web UI against a real cluster", async (t) => {
     assert.equal(response.status(), 403);
     await cluster.cli("token", "revoke", "auditor", "--yes");
     await see("Sign in to Forestall");
-    await page.close();
   });
 
   await step("a bearer token works until it is revoked", async () => {
@@ -367,7 +344,7 @@ test("web UI against a real cluster", async (t) => {
     cluster.signal(leader, "SIGKILL");
     await see("The data on this page is stale");
     await see("Active", panel("Topology"));
-    await screenshot("stale");
+    await capture("stale");
     cluster.signal(third.id, "SIGCONT");
     await see("Live ·");
     await cluster.cli("pause", "on", "group", "shop", "--reason", "after the election", "--yes");
@@ -384,7 +361,5 @@ test("web UI against a real cluster", async (t) => {
     assert.equal(await reserve(cluster.env.FORESTALL_ADDR.split(":").at(-1)), false),
   );
 
-  await t.test("there was no accessibility violation, script error, CSP violation or request to another host", () =>
-    assert.deepEqual([...new Set(problems)], []),
-  );
+  await ui.finish();
 });
