@@ -29,6 +29,7 @@ export async function readCrashedServiceLog({ dir, cli, page, url, field, link, 
     home: "west",
     standbys: [{ environment: "east" }],
     process: { command: [process.execPath, "-e", program, "${address}", trigger] },
+    policy: { drain_timeout: "1s", ramp: { steps: [100] } },
     probes: [{ name: "home", type: "http", http: { path: "/" } }],
   };
   await writeFile(file, stringify(spec));
@@ -59,6 +60,6 @@ export async function readCrashedServiceLog({ dir, cli, page, url, field, link, 
   assert.match(await cli("group describe billing"), /not serving: failed/);
 
   await rm(trigger);
-  await link("Start the restart", panel("Explanation")).click();
+  await link("Review the restart", page.getByRole("alert")).click();
   await confirm("Restart");
 }

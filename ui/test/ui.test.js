@@ -128,7 +128,9 @@ test("web UI against a real cluster", async (t) => {
     await field("Horizon").fill("3m");
     await page.getByText("YAML", { exact: true }).click();
     const draft = parse(await field("Group spec").inputValue());
+    assert.equal(draft.policy.activate, undefined);
     Object.assign(draft.policy, {
+      activate: 60,
       canary: { soak: "2s" },
       ramp: { steps: [50, 100], soak: "2s", max_latency: 100 },
       drill_age: "0s",
@@ -144,7 +146,7 @@ test("web UI against a real cluster", async (t) => {
     const stored = (await get("/v1/groups/shop")).group.spec;
     assert.deepEqual(
       [stored.listen.hold_max, stored.policy.horizon, stored.policy.canary.soak, stored.policy.activate],
-      [77, "180s", "2s", undefined],
+      [77, "180s", "2s", 60],
     );
   });
 
@@ -165,7 +167,8 @@ test("web UI against a real cluster", async (t) => {
     await until("a low score", async () => (await score()) < 35);
     const { resource } = await get("/v1/resources/shop-1");
     await run(shop, ["inject", "--target", resource.address, "--fault", "memory-leak", "--seconds", "100"]);
-    await until("a high score", async () => (await score()) >= 80);
+    await until("a high score", async () => (await score()) >= 60);
+    await see("A switchover is waiting for approval");
     await see("Reaches the limit in", panel("Contributing metrics"));
     await page.getByRole("main").getByRole("link", { name: "Forecast" }).click();
     const leak = page.getByRole("region", { name: /^memory\.\w+ of shop-1 on / }).first();
@@ -352,7 +355,7 @@ test("web UI against a real cluster", async (t) => {
     const { series } = await cluster.json("group", "history", "shop");
     assert.ok(
       series.some(
-        (s) => s.resource === "shop-1" && s.signal === "score" && s.values[0] < 35 && Math.max(...s.values) >= 80,
+        (s) => s.resource === "shop-1" && s.signal === "score" && s.values[0] < 35 && Math.max(...s.values) >= 60,
       ),
     );
   });

@@ -38,10 +38,10 @@ const dialogs: Record<string, string> = {
   drill: "Drill",
 };
 
-/** Starts an operation manually. */
+/** Opens the dialog that starts an operation manually. */
 export function startFixes(group: string | undefined, kind = ""): Fix[] {
   if (kind === "pre-provision") return [addStandby(group)];
-  return dialogs[kind] ? [dialog(group, dialogs[kind], `Start the ${kind}`)] : [];
+  return dialogs[kind] ? [dialog(group, dialogs[kind], `Review the ${kind}`)] : [];
 }
 
 /** The fixes for a guard that blocks an operation, whose kind may be unknown. */

@@ -29,10 +29,18 @@ function FailoverFix({ id, guard }: { id: string; guard: string }) {
   return group && <Fixes fixes={guardFixes(guard, group, "failover")} />;
 }
 
-/** Offers the operation that a decision recommends, and the fixes for the first guard that blocks it. */
+/** Offers the operation that a decision recommends, and the fixes for the guards that block it. */
 export function DecisionFix({ group, decision }: { group: Message<"Group">; decision?: Message<"Decision"> }) {
   if (!decision || decision.operation) return null;
   const recommended = decision.class?.match(/^recommend-(.+)/)?.[1];
-  const guard = decision.guards?.find((g) => !g.ok)?.name;
-  return <Fixes fixes={[...startFixes(group.spec?.id, recommended), ...guardFixes(guard, group, recommended)]} />;
+  const failing = decision.guards?.filter((g) => !g.ok).map((g) => g.name) ?? [];
+  if (failing.includes("suspicion")) return null; // the score is too low for any action
+  return (
+    <Fixes
+      fixes={[
+        ...startFixes(group.spec?.id, recommended),
+        ...failing.flatMap((guard) => guardFixes(guard, group, recommended)),
+      ]}
+    />
+  );
 }

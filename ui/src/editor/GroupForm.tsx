@@ -243,7 +243,7 @@ export function GroupForm({ exists }: { exists: boolean }) {
                     field={`${rule}.tier`}
                     label="Tier"
                     options={["hot", "warm", "cold"]}
-                    placeholder="hot"
+                    placeholder={driver === "process" ? "hot; cold for a worker" : "hot"}
                   />
                   <TextField field={`${rule}.count`} label="Count" numeric placeholder={1} />
                   <TextField field={`${rule}.minimum.availability`} label="Minimum availability (%)" numeric />

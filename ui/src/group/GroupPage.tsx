@@ -1,9 +1,9 @@
-import { Button, Stack } from "@mantine/core";
+import { Button, Stack, Text } from "@mantine/core";
 import { Link } from "wouter";
 import { AlertFix, DecisionFix, ProtectionFix } from "../actions/fixes";
 import { GroupActions } from "../actions/GroupActions";
 import { Holds } from "../actions/holds";
-import { MarkPrediction } from "../actions/operations";
+import { MarkPrediction, OperationActions } from "../actions/operations";
 import { hasStatus, type Message } from "../api/client";
 import { useDrivers, useGroup, useHasRole, useOperation, useOperations, useStatus } from "../api/queries";
 import { Hint, Loaded, Notice, Page, Panel, Status, Time, To } from "../components/basics";
@@ -69,7 +69,17 @@ export default function GroupPage({ id }: { id: string }) {
                 title={a.name}
               >
                 <Reason text={a.summary} />
-                <AlertFix alert={a} />
+                {a.name === "GroupDown" ? <DecisionFix group={group} decision={decision} /> : <AlertFix alert={a} />}
+              </Notice>
+            ))}
+          {operations
+            .filter((op) => op.state === "awaiting_approval")
+            .map((op) => (
+              <Notice key={op.id} tone="info" title={`A ${op.kind} is waiting for approval`}>
+                <Text mb={6}>
+                  <Reason text={op.reason} />
+                </Text>
+                <OperationActions operation={op} />
               </Notice>
             ))}
           <Holds holds={status?.holds?.filter((hold) => affects(hold, group))} />

@@ -1,9 +1,11 @@
 package apply
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
 )
 
 func TestApplyWarnsIfTheRouterLocksOutTLSClients(t *testing.T) {
@@ -16,5 +18,16 @@ func TestApplyWarnsIfTheRouterLocksOutTLSClients(t *testing.T) {
 	}
 	if spec.Listen.TLS = forestall.TLSPass; routerLocksOutClients(spec) {
 		t.Error("a warning with listen.tls: pass")
+	}
+}
+
+func TestApplyWarnsAboutACommandOnOneLine(t *testing.T) {
+	for command, want := range map[string]bool{"app --port 80": true, "app": false, "/opt/my app/run,--port,80": false, "sh,-c,app --port 80": false} {
+		var out strings.Builder
+		spec := &forestallpb.GroupSpec{Process: &forestallpb.ProcessSpec{Command: strings.Split(command, ",")}}
+		drawApplied(&out, &forestallpb.ApplyGroupResponse{Group: &forestallpb.Group{Spec: spec}}, true)
+		if strings.Contains(out.String(), "warning: process.command") != want {
+			t.Errorf("command [%s] printed %q, want a warning: %t", command, out.String(), want)
+		}
 	}
 }
