@@ -8,13 +8,15 @@ import { Masthead } from "./components/Masthead";
 import { Discover } from "./pages/Discover";
 import { Events } from "./pages/Events";
 import { Models } from "./pages/Models";
-import { Nodes } from "./pages/Nodes";
 import { Operations, Rollouts } from "./pages/Operations";
 import { Overview } from "./pages/Overview";
 import { SingleSignOn } from "./security/SingleSignOn";
 
 const GroupPage = lazy(() => import("./group/GroupPage"));
 const OperationPage = lazy(() => import("./pages/OperationPage"));
+const Nodes = lazy(() => import("./fleet/Nodes"));
+const NodePage = lazy(() => import("./fleet/NodePage"));
+const Environments = lazy(() => import("./fleet/Environments"));
 const MovePage = lazy(() => import("./pages/MovePage"));
 const Datacenters = lazy(() => import("./pages/Datacenters"));
 const SecurityPage = lazy(() => import("./security/SecurityPage"));
@@ -49,6 +51,8 @@ export function App({ signInError }: { signInError?: string }) {
                   <Route path="/operations" component={Operations} />
                   <Route path="/rollouts" component={Rollouts} />
                   <Route path="/nodes" component={Nodes} />
+                  <Route path="/nodes/:id">{({ id }) => <NodePage key={id} id={id} />}</Route>
+                  <Route path="/environments" component={Environments} />
                   <Route path="/environments/:environment/moves/:id">
                     {({ environment, id }) => <MovePage key={id} environment={environment} id={id} />}
                   </Route>

@@ -17,6 +17,7 @@ interface Props<Row> {
   /** By heading. The column "Actions" is neither sorted nor searched. */
   columns: Record<string, Column<Row>>;
   empty: ReactNode;
+  perPage?: number;
   /** Set to false if the page has its own search field. */
   filter?: boolean;
   /** For one page of rows that the server sorts. `keys` maps headings to values of `order`; "-KEY" descends. */
@@ -24,7 +25,16 @@ interface Props<Row> {
 }
 
 /** A table with sorting, filtering and paging. At phone width, each row becomes a list of labelled values. */
-export function DataTable<Row>({ name, rows = [], rowKey, columns, empty, server, filter = !server }: Props<Row>) {
+export function DataTable<Row>({
+  name,
+  rows = [],
+  rowKey,
+  columns,
+  empty,
+  perPage = pageSize,
+  server,
+  filter = !server,
+}: Props<Row>) {
   const [wanted, setOffset] = useState(0);
   const [search, setSearch] = useState("");
   const [ownOrder, setOwnOrder] = useState("");
@@ -95,7 +105,7 @@ export function DataTable<Row>({ name, rows = [], rowKey, columns, empty, server
             </Table.Tr>
           </Table.Thead>
           <Table.Tbody>
-            {shown.slice(offset, offset + pageSize).map((row) => (
+            {shown.slice(offset, offset + perPage).map((row) => (
               <Table.Tr key={rowKey(row)}>
                 {Object.entries(columns).map(([heading, column]) => (
                   <Table.Td key={heading} data-label={heading}>
@@ -107,7 +117,7 @@ export function DataTable<Row>({ name, rows = [], rowKey, columns, empty, server
           </Table.Tbody>
         </Table>
       </div>
-      <Pager offset={offset} total={shown.length} onChange={setOffset} />
+      <Pager offset={offset} total={shown.length} perPage={perPage} onChange={setOffset} />
     </>
   );
 }
@@ -115,31 +125,33 @@ export function DataTable<Row>({ name, rows = [], rowKey, columns, empty, server
 export function Pager({
   offset,
   total,
+  perPage = pageSize,
   onChange,
 }: {
   offset: number;
   total: number;
+  perPage?: number;
   onChange: (offset: number) => void;
 }) {
-  if (offset === 0 && total <= pageSize) return null;
+  if (offset === 0 && total <= perPage) return null;
   return (
     <Group justify="end" gap="xs">
       <Hint>
-        {offset + 1}–{Math.min(offset + pageSize, total)} of {total}
+        {offset + 1}–{Math.min(offset + perPage, total)} of {total}
       </Hint>
       <Button
         size="xs"
         variant="default"
         disabled={offset === 0}
-        onClick={() => onChange(Math.max(offset - pageSize, 0))}
+        onClick={() => onChange(Math.max(offset - perPage, 0))}
       >
         Previous
       </Button>
       <Button
         size="xs"
         variant="default"
-        disabled={offset + pageSize >= total}
-        onClick={() => onChange(offset + pageSize)}
+        disabled={offset + perPage >= total}
+        onClick={() => onChange(offset + perPage)}
       >
         Next
       </Button>

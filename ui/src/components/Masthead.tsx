@@ -15,6 +15,7 @@ const pages = {
   "/operations": "Operations",
   "/rollouts": "Rollouts",
   "/nodes": "Nodes",
+  "/environments": "Environments",
   "/datacenters": "Datacenters",
   "/cost": "Cost",
   "/models": "Models",

@@ -12,6 +12,7 @@ function WatchedTable({ rows }: { rows?: Message<"WatchedSeries">[] }) {
   return (
     <DataTable
       name="Series list"
+      perPage={10}
       rows={rows?.toSorted((a, b) => order.indexOf(a.state ?? "") - order.indexOf(b.state ?? ""))}
       rowKey={(w) => w.series}
       empty="The agent has not reported what it watches."
@@ -34,25 +35,15 @@ export function ResourceWatched({ id }: { id: string }) {
 }
 
 /** The reasons for a node's score, and what it covers. */
-export function NodeWatched({ id }: { id: string }) {
-  const query = useQuery({
-    queryKey: ["node", id],
-    queryFn: () => call(api.GET("/v1/nodes/{id}", { params: { path: { id } } })),
-  });
+export function NodeWatched({ risk, watched }: { risk?: Message<"NodeRisk">; watched?: Message<"WatchedSeries">[] }) {
   return (
-    <Panel title={`Node score of ${id}`}>
-      <Loaded query={query}>
-        {({ node, watched }) => (
-          <>
-            {node?.risk?.why?.map(({ signal, percent = 0, reason }) => (
-              <Notice key={signal} tone={percent >= riskyNode ? "warn" : "plain"} title={`${signal}: +${percent}`}>
-                {reason}
-              </Notice>
-            ))}
-            <WatchedTable rows={watched} />
-          </>
-        )}
-      </Loaded>
+    <Panel title={`Node score: ${risk ? (risk.percent ?? 0) : "unknown"}`}>
+      {risk?.why?.map(({ signal, percent = 0, reason }) => (
+        <Notice key={signal} tone={percent >= riskyNode ? "warn" : "plain"} title={`${signal}: +${percent}`}>
+          {reason}
+        </Notice>
+      ))}
+      <WatchedTable rows={watched} />
     </Panel>
   );
 }

@@ -148,9 +148,7 @@ export const To = ({ href, children }: { href: string; children: ReactNode }) =>
 
 export const GroupLink = ({ id }: { id?: string }) => id && <To href={`/groups/${id}`}>{id}</To>;
 
-/** A node of another datacenter, named DATACENTER.NODE, has no page in this one. */
-export const NodeLink = ({ id }: { id?: string }) =>
-  id && (id.includes(".") ? <span className="nowrap">{id}</span> : <To href={`/nodes/${id}`}>{id}</To>);
+export const NodeLink = ({ id }: { id?: string }) => id && <To href={`/nodes/${id}`}>{id}</To>;
 
 export const NodeLinks = ({ ids }: { ids?: string[] }) =>
   ids?.map((id, i) => (

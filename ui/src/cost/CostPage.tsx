@@ -1,7 +1,7 @@
 import { SimpleGrid, Text } from "@mantine/core";
 import { useQuery } from "@tanstack/react-query";
 import { api, call, type Message } from "../api/client";
-import { GroupLink, Hint, Loaded, Notice, Page, Panel, Time } from "../components/basics";
+import { GroupLink, Hint, Loaded, NodeLink, Notice, Page, Panel, Time } from "../components/basics";
 import { DataTable } from "../components/DataTable";
 import { availability, money } from "./format";
 import { Environments, Hosts } from "./Hosts";
@@ -95,7 +95,7 @@ function Groups({ groups }: { groups: Message<"GroupCost">[] }) {
           empty="No group has a standby at the moment."
           columns={{
             Standby: (s) => <span className="nowrap">{s.resource}</span>,
-            Node: (s) => <span className="nowrap">{s.node}</span>,
+            Node: (s) => <NodeLink id={s.node} />,
             Tier: (s) => s.tier,
             "Per hour": (s) => money(s.hourly_cost),
             Reason: (s) => s.reason,

@@ -3,7 +3,7 @@ import { useState } from "react";
 import { Action, Confirm } from "../actions/Action";
 import { api, call, type Message } from "../api/client";
 import { useEnvironments } from "../api/queries";
-import { Notice, Panel, Status, Time } from "../components/basics";
+import { NodeLink, Notice, Panel, Status, Time } from "../components/basics";
 import { DataTable } from "../components/DataTable";
 import { money } from "./format";
 
@@ -75,7 +75,7 @@ export function Hosts({ hosts }: { hosts?: Message<"ManagedHost">[] }) {
         rowKey={(h) => h.id}
         empty="No provider has a host at the moment."
         columns={{
-          Host: (h) => <span className="nowrap">{h.id}</span>,
+          Host: (h) => <NodeLink id={h.id} />,
           Size: (h) => (h.subnet ? `${h.size} in ${h.subnet}` : h.size),
           State: (h) => <Status of={h.state} />,
           Since: (h) => <Time at={h.since} />,

@@ -4,7 +4,7 @@ import { GroupLink, Hint, Loaded, Notice, Page, Status, useParam } from "../comp
 import { Pager, pageSize } from "../components/DataTable";
 import { duration, minute, quantity, unix } from "../format";
 import { ForecastChart } from "./ForecastChart";
-import { Due, forecastKey, ownerOf, percentUsed, type Forecast } from "./parts";
+import { Due, forecastKey, Owner, ownerOf, percentUsed, type Forecast } from "./parts";
 
 const historyOf = (f: Forecast) => unix(f.at) - unix(f.history_since);
 
@@ -73,7 +73,7 @@ function Row({ forecast: f, now }: { forecast: Forecast; now: number }) {
           </Group>
           <Group gap="xs">
             <Text>
-              {ownerOf(f)}: {quantity(f.value ?? 0, unit)} of {quantity(f.limit ?? 0, unit)} ({percentUsed(f)})
+              <Owner of={f} />: {quantity(f.value ?? 0, unit)} of {quantity(f.limit ?? 0, unit)} ({percentUsed(f)})
             </Text>
             {groups.map((id) => (
               <GroupLink key={id} id={id} />

@@ -1,7 +1,7 @@
 import { Group, Stack, Text } from "@mantine/core";
 import { useForecasts } from "../api/queries";
 import { Hint, Loaded, Panel, Status, To } from "../components/basics";
-import { Due, forecastKey, ownerOf, percentUsed } from "./parts";
+import { Due, forecastKey, Owner, percentUsed } from "./parts";
 
 /** The Overview's summary: the most urgent series, or else the fullest. */
 export function ForecastPanel() {
@@ -21,7 +21,7 @@ export function ForecastPanel() {
                   <Status of={f.status} />
                 </Group>
                 <Hint>
-                  {ownerOf(f)}
+                  <Owner of={f} />
                   {f.status === "running_out" && (
                     <>
                       : limit <Due at={f.expected} now={query.dataUpdatedAt} />

@@ -1,9 +1,16 @@
 import type { Message } from "../api/client";
+import { NodeLink } from "../components/basics";
 import { duration, minute, unix } from "../format";
 
 export type Forecast = Message<"SeriesForecast">;
 
 export const forecastKey = (f: Forecast) => [f.node, f.resource, f.series].join("/");
+
+export const Owner = ({ of }: { of: Forecast }) => (
+  <>
+    {of.resource ? `${of.resource} on` : "Node"} <NodeLink id={of.node} />
+  </>
+);
 
 export const ownerOf = (f: Forecast) => (f.resource ? `${f.resource} on ${f.node}` : `Node ${f.node}`);
 

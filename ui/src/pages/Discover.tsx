@@ -5,7 +5,7 @@ import { useLocation } from "wouter";
 import { Action, Confirm } from "../actions/Action";
 import { api, call, hasStatus, type Message } from "../api/client";
 import { once, useHasRole } from "../api/queries";
-import { GroupLink, Hint, Loaded, Loading, Notice, Page, Panel } from "../components/basics";
+import { GroupLink, Hint, Loaded, Loading, NodeLinks, Notice, Page, Panel } from "../components/basics";
 import { DataTable } from "../components/DataTable";
 
 type Workload = Message<"Workload">;
@@ -83,7 +83,7 @@ function Results({ workloads = [], warnings }: Message<"DiscoverWorkloadsRespons
               <>
                 <Text fw={600}>{w.name}</Text>
                 <Hint>
-                  {w.type} on {w.nodes?.join(", ")}
+                  {w.type} on <NodeLinks ids={w.nodes} />
                 </Hint>
               </>
             ),

@@ -1,18 +1,13 @@
 import { Text } from "@mantine/core";
-import { useQuery } from "@tanstack/react-query";
 import { Drain, DrainMaintenance } from "../actions/drain";
 import { CancelMove, GroupMoves, MoveEnvironment } from "../actions/environments";
-import { api, call } from "../api/client";
-import { Hint, Loaded, Page, Panel, Status, Time } from "../components/basics";
+import { Hint, Loaded, NodeLink, Page, Panel, Status, Time } from "../components/basics";
+import { useMove } from "../fleet/parts";
 import { duration, label, unix } from "../format";
 
 /** The progress, and then the report, of a failover, failback or drain. */
 export default function MovePage({ environment, id }: { environment: string; id: string }) {
-  const query = useQuery({
-    queryKey: ["environment-move", environment, id],
-    queryFn: () =>
-      call(api.GET("/v1/environments/{environment}/moves/{id}", { params: { path: { environment, id } } })),
-  });
+  const query = useMove(environment, id);
   return (
     <Loaded query={query}>
       {({ move = {} }) => (
@@ -42,6 +37,11 @@ export default function MovePage({ environment, id }: { environment: string; id:
             <DrainMaintenance environment={environment} node={move.node} incomplete={move.state === "incomplete"} />
           )}
           <Text>
+            {move.node && (
+              <>
+                Node <NodeLink id={move.node} />.{" "}
+              </>
+            )}
             Requested by {move.requested_by} at <Time at={move.started_at} />: {move.reason}
             {move.ended_at && ` (took ${duration(unix(move.ended_at) - unix(move.started_at))})`}
           </Text>

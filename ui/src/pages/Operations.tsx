@@ -1,6 +1,6 @@
 import type { Message } from "../api/client";
 import { useOperations } from "../api/queries";
-import { GroupLink, Loaded, Page, Panel, Status, Time, To } from "../components/basics";
+import { GroupLink, Loaded, NodeLink, Page, Panel, Status, Time, To } from "../components/basics";
 import { DataTable } from "../components/DataTable";
 import { label } from "../format";
 
@@ -16,18 +16,22 @@ export function OperationTable({ operations, empty }: { operations?: Message<"Op
       rowKey={(op) => op.id}
       empty={empty}
       columns={{
-        Operation: (op) => (
-          <>
-            <OperationLink operation={op} /> {op.rollout?.artifact}
-          </>
-        ),
+        Operation: {
+          value: (op) => `${label(op.kind)} ${op.rollout?.artifact ?? ""}`,
+          cell: (op) => (
+            <>
+              <OperationLink operation={op} /> {op.rollout?.artifact}
+            </>
+          ),
+        },
         Group: (op) => <GroupLink id={op.group} />,
         State: (op) => (
           <>
             <Status of={op.state} /> {op.state === "running" && op.step}
           </>
         ),
-        Resources: (op) => [op.source, op.destination ?? op.node].filter(Boolean).join(" → "),
+        Resources: (op) => [op.source, op.destination].filter(Boolean).join(" → "),
+        "To node": (op) => <NodeLink id={op.node} />,
         "Requested by": (op) => op.requested_by,
         Started: (op) => <Time at={op.created_at} />,
       }}

@@ -54,6 +54,7 @@ export function Audit() {
         {({ records }) => (
           <DataTable
             name="Audit records"
+            filter={false}
             rows={records?.filter((r) => Object.values(r).join(" ").toLowerCase().includes(search.toLowerCase()))}
             rowKey={(r) => `${r.at} ${r.id}`}
             empty="No matching records."
