@@ -6,6 +6,7 @@ import { test } from "node:test";
 import { parse, stringify } from "yaml";
 import { desktop, phone, startJourney } from "./browser.js";
 import { bin, run, startCluster, until } from "./cluster.js";
+import { browseFleet } from "./fleet.js";
 import { freeAddress, reserve } from "./ports.js";
 
 const shop = join(bin, "shop");
@@ -262,6 +263,11 @@ test("web UI against a real cluster", async (t) => {
     await link("Edit the routing nodes").click();
     await focused(field("Routing nodes"));
     await link("Discard").click();
+  });
+
+  await step("nodes and environments have pages, and large tables are sorted and filtered", async () => {
+    await idle();
+    await browseFleet({ ...ui, cluster, page });
   });
 
   await step("a drill and a failover run from their plans", async () => {

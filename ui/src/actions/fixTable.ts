@@ -25,6 +25,7 @@ const addStandby = (group?: string) => dialog(group, "Add standby", "Add a stand
 const drill = (group?: string) => dialog(group, "Drill", "Run a drill");
 const operation = (id?: string): Fix => ({ label: "Open the operation", href: `/operations/${id}` });
 const nodes: Fix = { label: "Show nodes", href: "/nodes" };
+const environments: Fix = { label: "Show environments", href: "/environments" };
 const cost: Fix = { label: "Show costs and hosts", href: "/cost" };
 const datacenters: Fix = { label: "Show datacenters", href: "/datacenters" };
 
@@ -102,6 +103,7 @@ export function guardFixes(guard: string | undefined, group: Message<"Group">, k
     case "environment-approval":
     case "environment-evacuated":
     case "environment-capacity":
+      return [environments];
     case "node-check":
     case "members":
       return [nodes];
@@ -129,6 +131,8 @@ export function alertFixes({ name, group, node, subject }: Message<"Alert">): Fi
     case "FenceDeviceFailing":
     case "NodeAtRisk":
       return [node ? { label: `Open ${node}`, href: `/nodes/${node}` } : nodes];
+    case "EnvironmentLost":
+      return [environments];
     case "HostLost":
     case "HostOrphaned":
     case "ProviderFailing":
