@@ -240,6 +240,7 @@ test("web UI against a real cluster", async (t) => {
     await panel("Recent rollouts").getByRole("link", { name: "Rollout" }).click();
     await see("(canary)", panel("Canary comparison"));
     await see("reached 25%");
+    await see(/0 of \d instances updated/, panel("Timeline"));
     await inspect("rollout");
     await act("Cancel operation");
     await see(/^Rolled back$/, panel("Timeline"));

@@ -7,27 +7,28 @@ import { Action, Confirm } from "./Action";
 
 /** The actions that apply to an operation in its current state. */
 export function OperationActions({ operation }: { operation: Message<"Operation"> }) {
-  const { id = "", state, step = "", rollout } = operation;
+  const { id = "", state, step = "", rollout, progress } = operation;
   const params = { path: { id } };
   const subject = `${operation.kind} of ${operation.group}`;
   const proposed = state === "awaiting_approval";
   const reversible = state === "running" && !operation.no_return;
+  const paused = step.startsWith("pause") || progress?.paused;
   return (
     // The key closes an open dialog if another operation takes this one's place.
     <Group gap="xs" key={id}>
-      {(proposed || (rollout && reversible && /^(pause|window|gate)/.test(step))) && (
+      {(proposed || (rollout && reversible && (paused || /^(window|gate)/.test(step)))) && (
         <Action name={proposed ? "Approve" : "Continue rollout"} subject={subject} role="approver" primary>
           <Approve id={id} />
         </Action>
       )}
-      {rollout && reversible && /^(ramp|window|gate)/.test(step) && (
+      {rollout && reversible && (progress ? !paused : /^(ramp|window|gate)/.test(step)) && (
         <Action name="Pause rollout" subject={subject}>
           <Confirm run={(body) => call(api.POST("/v1/operations/{id}:pause", { params, body }))}>
-            <Text>The traffic weights stay as they are until an approver continues the rollout.</Text>
+            <Text>The rollout stops at its current or next traffic step until an approver continues it.</Text>
           </Confirm>
         </Action>
       )}
-      {(proposed || reversible) && (
+      {(proposed || (reversible && !progress?.reverting)) && (
         <Action name="Cancel operation" subject={subject}>
           <Confirm run={(body) => call(api.POST("/v1/operations/{id}:cancel", { params, body }))}>
             <Text>

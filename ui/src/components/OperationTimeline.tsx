@@ -4,6 +4,7 @@ import type { Message } from "../api/client";
 import { duration, label, unix } from "../format";
 import { Hint, Notice, Status, Time } from "./basics";
 import { Reason } from "./Reason";
+import { RolloutProgress } from "./RolloutProgress";
 
 /** The state of a step, unless it has simply completed. */
 function stepState({ steps = [], state }: Message<"Operation">, i: number) {
@@ -29,6 +30,7 @@ export function OperationTimeline({ operation = {}, waiting }: Message<"GetOpera
       <Text>
         <Reason text={operation.reason} />
       </Text>
+      <RolloutProgress operation={operation} />
       <OperationActions operation={operation} />
       {operation.error && <Notice tone="warn">{operation.error}</Notice>}
       <Timeline active={steps.findLastIndex((step) => step.ended)} bulletSize={12} lineWidth={2}>

@@ -26,7 +26,7 @@ const effects: Record<string, string> = {
   live: "takes effect immediately",
   reload: "is reloaded, or shown as pending if it needs a restart",
   restart: "needs a restart",
-  rollout: "needs a rollout",
+  rollout: "replaces the instances in a rollout",
 };
 
 export function Review({

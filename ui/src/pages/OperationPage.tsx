@@ -51,21 +51,22 @@ const titles: Record<string, string> = {
 /** The source and the destination side by side, on the signals that canary analysis uses. */
 function Comparison({ operation, waiting }: { operation: Message<"Operation">; waiting?: string }) {
   const { rollout, source, destination, baseline, weight = 0 } = operation;
+  const canary = rollout?.artifact && !(operation.progress?.round && (operation.progress.total ?? 0) > 1);
   const from = unix(operation.created_at) - 30;
   const query = useHistory(
     operation.group ?? "",
     [900, 10_800].find((span) => span > Date.now() / 1000 - from) ?? 86_400,
   );
   const roles = new Map([
-    [source, rollout ? "current" : "source"],
-    [destination, rollout ? "canary" : "destination"],
+    [source, canary ? "current" : "source"],
+    [destination, canary ? "canary" : "destination"],
     [baseline, "baseline"],
   ]);
   const verdict =
     operation.error ?? waiting ?? operation.steps?.findLast((step) => step.message?.startsWith("pass: "))?.message;
   return (
-    <Panel title={rollout ? "Canary comparison" : "Source and destination"}>
-      {rollout && (
+    <Panel title={canary ? "Canary comparison" : "Source and destination"}>
+      {canary && (
         <>
           <Text>
             Release <b>{rollout.artifact}</b> reached {weight}% of the traffic. Steps: {rollout.steps?.join("%, ")}%.

@@ -2,6 +2,7 @@ import type { Message } from "../api/client";
 import { useOperations } from "../api/queries";
 import { GroupLink, Loaded, NodeLink, Page, Panel, Status, Time, To } from "../components/basics";
 import { DataTable } from "../components/DataTable";
+import { instancesUpdated } from "../components/RolloutProgress";
 import { label } from "../format";
 
 export const OperationLink = ({ operation }: { operation: Message<"Operation"> }) => (
@@ -30,7 +31,8 @@ export function OperationTable({ operations, empty }: { operations?: Message<"Op
             <Status of={op.state} /> {op.state === "running" && op.step}
           </>
         ),
-        Resources: (op) => [op.source, op.destination].filter(Boolean).join(" → "),
+        Resources: (op) =>
+          op.progress ? instancesUpdated(op.progress) : [op.source, op.destination].filter(Boolean).join(" → "),
         "To node": (op) => <NodeLink id={op.node} />,
         "Requested by": (op) => op.requested_by,
         Started: (op) => <Time at={op.created_at} />,

@@ -34,8 +34,8 @@ func GroupCommand(env *cli.Env) *cobra.Command {
 	var dry, wait bool
 	c := &cobra.Command{
 		Use: "apply -f FILE", Short: "Create or update groups and environments from a file",
-		Long: "Validates every YAML document in FILE (- for standard input), then applies environments before groups.\nFor each group it prints the changed fields and how they take effect, the non-default settings, the planner's\nnext step and the protection status. Agents reload what they can; forestall group restart applies the rest.\n\n" +
-			"With --wait, the command waits until each group is Active, its route is served and its agents have loaded the\nchanges. It then lists what is pending a restart. It exits with 1 if an agent rejects the configuration, and\nwith 5 after --timeout (default 2m).",
+		Long: "Validates every YAML document in FILE (- for standard input), then applies environments before groups.\nFor each group it prints the changed fields and how they take effect, the non-default settings, the planner's\nnext step and the protection status. Agents reload what they can; a rollout or forestall group restart applies the rest.\n\n" +
+			"With --wait, the command waits until each group is Active, its route is served and its agents have loaded the\nchanges. It also waits for an automatic rollout, and then lists what is pending a restart. It exits with 1 if the\nconfiguration is rejected or rolled back, and with 5 after --timeout (default 2m).",
 		Example: "  forestall group apply -f shop.yaml --dry-run\n  forestall group apply -f shop.yaml --wait --timeout 5m",
 	}
 	c.Flags().StringVarP(&file, "filename", "f", "", "YAML file to apply; - for standard input")
@@ -206,6 +206,7 @@ func drawChanges(w io.Writer, group string, changes []*forestallpb.SpecChange) {
 		specdiff.Live:    "takes effect immediately",
 		specdiff.Reload:  "reloaded, or listed as pending by forestall group describe " + group,
 		specdiff.Restart: "pending until you run forestall group restart " + group,
+		specdiff.Rollout: "replaces the instances; see forestall rollout status " + group,
 		specdiff.Replace: "applies to new resources; see forestall group describe " + group,
 	}
 	fmt.Fprintln(w, "changes:")

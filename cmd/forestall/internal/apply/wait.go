@@ -59,7 +59,7 @@ func waitUntilServed(ctx context.Context, env *cli.Env, c *client.Client, change
 		if why := render.RejectedConfig(g); why != "" {
 			return "", cli.WithHint(fmt.Errorf("group %s: %s", id, why), "correct the spec and apply it again; the previous configuration stays in effect")
 		}
-		if missing = cmp.Or(missing, format.If(changed[id], render.UnloadedSpec(g))); missing == "" && env.Output == "table" {
+		if missing = cmp.Or(unfinishedRollout(r), missing, format.If(changed[id], render.UnloadedSpec(g))); missing == "" && env.Output == "table" {
 			fmt.Fprintf(env.Out, "group %s is ready\n", id)
 			render.Protection(env.Out, g.GetProtection())
 			render.PendingChanges(env.Out, g.GetResources()...)

@@ -87,7 +87,9 @@ func restartCommand(env *cli.Env) *cobra.Command {
 	var o operation.Options
 	c := &cobra.Command{
 		Use: "restart GROUP", Short: "Restart a group's resources one at a time, to apply pending changes", Args: cobra.ExactArgs(1),
-		Long: `Restarts each resource in place: first the standbys, then the active instances. The primary restarts first if the
+		Long: `Replaces the instances of a multi-writer service in a rollout, new before old, if it has a free slot and needs no local data.
+
+Other groups restart in place: first the standbys, then the active instances. The primary restarts first if the
 database requires it, as when PostgreSQL's max_connections is lowered. No role changes.
 Restarting a PostgreSQL primary empties its unlogged tables.
 

@@ -91,6 +91,9 @@ func Decision(w io.Writer, style format.Style, d *forestallpb.Decision) {
 // AdvisedCommand returns the command that starts a recommended operation. Adding or removing a
 // standby requires arguments; without them, it refers to explain.
 func AdvisedCommand(kind, group, arguments string) string {
+	if kind == string(forestall.Rollout) { // only the rollout of a changed spec is ever recommended
+		kind = string(forestall.Restart)
+	}
 	if arguments == "" && (kind == string(forestall.Deprovision) || kind == string(forestall.PreProvision)) {
 		return "forestall explain " + group + " (it shows the command)"
 	}

@@ -33,7 +33,7 @@ func OperationSummary(w io.Writer, o *forestallpb.Operation) {
 		noReturn = "past the point of no return; it can no longer be rolled back"
 	}
 	format.Facts(w, "operation", o.GetId(), "kind", o.GetKind(), "group", o.GetGroup(), "from", o.GetSource(), "to", format.If(o.GetTarget() == nil, o.GetDestination()), "nodes", format.If(o.GetSourceNode() != "", o.GetSourceNode()+" -> "+o.GetNode()),
-		"state", o.GetState(), "reason", o.GetReason(), "requested by", o.GetRequestedBy(), "approved by", o.GetApprovedBy(), "epoch", format.Number(o.GetEpoch()),
+		"state", o.GetState(), "progress", RolloutProgress(o), "reason", o.GetReason(), "requested by", o.GetRequestedBy(), "approved by", o.GetApprovedBy(), "epoch", format.Number(o.GetEpoch()),
 		"", noReturn, "to cancel", CancelCommand(o), "to approve", format.If(o.GetState() == string(forestall.AwaitingApproval), "forestall operation approve "+o.GetId()),
 		"error", o.GetError(), "outcome", outcome(o.GetOutcome()))
 }

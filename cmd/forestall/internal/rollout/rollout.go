@@ -34,7 +34,7 @@ func Command(env *cli.Env) *cobra.Command {
 			_, err := c.ApproveOperation(ctx, &forestallpb.ApproveOperationRequest{Id: id, Reason: reason})
 			return err
 		}),
-		changeCommand(env, "abort", "Return all traffic to the old release and stop the new one", func(ctx context.Context, c *client.Client, id, reason string) error {
+		changeCommand(env, "abort", "Stop a rollout and return all instances to the old release", func(ctx context.Context, c *client.Client, id, reason string) error {
 			_, err := c.CancelOperation(ctx, &forestallpb.CancelOperationRequest{Id: id, Reason: reason})
 			return err
 		}),
@@ -59,8 +59,8 @@ func startCommand(env *cli.Env) *cobra.Command {
 	f.StringArrayVar(&windows, "window", nil, "weekly `TIME` window (UTC) in which steps after the first may start, such as 'mon,tue,wed 09:00-16:00'; repeatable; default: always")
 	f.StringVar(&spec.Gate, "gate", "", "`URL` that must return a 2xx status before each step after the first; requested from the new release's host")
 	f.BoolVar(&spec.Baseline, "baseline", false, "compare with a fresh instance of the old release on another host, which gets equal traffic up to 50 %; needs one more free slot")
-	f.StringVar(&o.From, "from", "", "`RESOURCE` to replace; default: the active instance")
-	f.StringVar(&o.Environment, "environment", "", "`ENVIRONMENT` of the new release; default: the same as the old one")
+	f.StringVar(&o.From, "from", "", "`RESOURCE` that the canary replaces; default: chosen automatically")
+	f.StringVar(&o.Environment, "environment", "", "`ENVIRONMENT` of the canary; default: that of the instance it replaces")
 	f.StringVar(&o.Reason, "reason", "manual request", "reason to record in the audit log")
 	f.BoolVar(&o.DryRun, "dry-run", false, "show the guards without starting anything; exit code 4 if the operation would be refused")
 	f.BoolVar(&o.Detach, "detach", false, "return without waiting for completion")
@@ -94,9 +94,9 @@ func parseWindow(s string) *forestallpb.Window {
 
 func undoCommand(env *cli.Env) *cobra.Command {
 	var o operation.Options
-	c := &cobra.Command{Use: "undo GROUP", Short: "Roll back to the previous release, if its instance is still in quarantine", Example: "  forestall rollout undo shop --reason 'orders are missing'", Args: cobra.ExactArgs(1)}
+	c := &cobra.Command{Use: "undo GROUP", Short: "Return all instances to the version from before the latest rollout", Example: "  forestall rollout undo shop --reason 'orders are missing'", Args: cobra.ExactArgs(1)}
 	f := c.Flags()
-	f.StringVar(&o.To, "to", "", "quarantined `RESOURCE` to roll back to; default: the previously active one")
+	f.StringVar(&o.To, "to", "", "quarantined `RESOURCE` whose version to return to; default: the previous version")
 	f.StringVar(&o.Reason, "reason", "manual request", "reason to record in the audit log")
 	f.BoolVar(&o.DryRun, "dry-run", false, "show the guards without starting anything; exit code 4 if the operation would be refused")
 	f.BoolVar(&o.Detach, "detach", false, "return without waiting for completion")
@@ -147,7 +147,7 @@ func drawRollout(w io.Writer, r *forestallpb.GetOperationResponse, g *forestallp
 	}
 	release := map[string]string{}
 	for _, m := range g.GetResources() {
-		release[m.GetId()] = m.GetArtifact()
+		release[m.GetId()] = strings.TrimSpace(m.GetArtifact() + format.If(g.GetRevisions() != nil, fmt.Sprint(" revision ", m.GetRevision())))
 	}
 	fmt.Fprintln(w, "\ntraffic")
 	var rows [][]string
@@ -155,7 +155,14 @@ func drawRollout(w io.Writer, r *forestallpb.GetOperationResponse, g *forestallp
 		rows = append(rows, []string{"  " + e.GetResource(), release[e.GetResource()], format.Bar(float64(e.GetWeight())), format.Number(e.GetWeight()) + " %", format.If(e.GetDraining(), "draining") + format.If(e.GetMirror(), "mirrored requests")})
 	}
 	format.Table(w, "", rows)
-	if m := release[o.GetSource()]; o.GetState() == string(forestall.Succeeded) && m != "" {
+	switch m, p := release[o.GetSource()], o.GetProgress(); {
+	case o.GetState() != string(forestall.Succeeded):
+	case p != nil:
+		fmt.Fprint(w, "\n", format.If(!p.GetUndo(), "to roll back: forestall rollout undo "+o.GetGroup()+"\n"))
+		if artifact := p.GetTo().GetArtifact(); artifact != p.GetFrom().GetArtifact() {
+			fmt.Fprintf(w, "now set process.artifact: %s in the group spec\n", artifact)
+		}
+	case m != "":
 		fmt.Fprintf(w, "\nto roll back: forestall rollout undo %s (possible while %s, release %s, is in quarantine)\nnow set process.artifact: %s in the group spec\n", o.GetGroup(), o.GetSource(), m, o.GetRollout().GetArtifact())
 	}
 }

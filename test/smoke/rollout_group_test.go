@@ -1,0 +1,75 @@
+//go:build smoke
+
+package smoke
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/localcluster"
+)
+
+// TestGroupRollout replaces three instances under load: for a release, for its undo, and for a
+// bad and a good change of the spec. No request may fail.
+func TestGroupRollout(t *testing.T) {
+	t.Parallel()
+	c := up(t, localcluster.Config{Agents: map[string]string{"e1": "east", "e2": "east"}})
+	dir, listen := tempDir(t), port(t)
+	for _, release := range []string{"1.0", "1.1"} {
+		script := fmt.Sprintf("#!/bin/sh\n[ $MODE = bad ] && exit 1\nmkdir -p \"$5\"\necho %s $MODE > \"$5.started\"\nexec %s/shop \"$@\"\n", release, programs(t))
+		if err := os.WriteFile(filepath.Join(dir, release), []byte(script), 0o755); err != nil {
+			t.Fatal(err)
+		}
+	}
+	apply := func(mode string) (string, error) {
+		cmd := c.Command("forestall", "group", "apply", "-f", "-", "--wait", "--timeout", "3m")
+		cmd.Stdin = strings.NewReader(strings.NewReplacer(programs(t)+"/shop", `"${artifact}"`,
+			`"${data}"]`, fmt.Sprintf("\"%s/${resource}\"]\n  artifact: %[1]s/1.0\n  env: {MODE: %s}\ninstances: 3", dir, mode),
+		).Replace(shop(t, "shop", listen, "e1", "autonomy: auto, prediction: off, drain_timeout: 3s")))
+		out, err := cmd.CombinedOutput()
+		t.Logf("%s", out)
+		return string(out), err
+	}
+	wantAll := func(want string) {
+		t.Helper()
+		r, err := c.GetGroup(t.Context(), &forestallpb.GetGroupRequest{Id: "shop"})
+		got := ""
+		for _, e := range r.GetGroup().GetRoute().GetEndpoints() {
+			started, _ := os.ReadFile(filepath.Join(dir, e.GetResource()+".started"))
+			got += string(started)
+		}
+		if got != strings.Repeat(want+"\n", 3) {
+			t.Fatalf("want three instances of %q, got %q, %v", want, got, err)
+		}
+	}
+	if _, err := apply("first"); err != nil {
+		t.Fatal(err)
+	}
+	wantAll("1.0 first")
+	finish := load(t, c.Dir, listen)
+
+	must(t, c.Command("forestall", "rollout", "start", "shop", "--artifact", dir+"/1.1", "--steps", "100", "--soak", "1s", "--yes"))
+	wantAll("1.1 first")
+	status := must(t, c.Command("forestall", "rollout", "status", "shop"))
+	if t.Log(status); !strings.Contains(status, "3 of 3 instances updated") {
+		t.Error("the status lacks the progress")
+	}
+	must(t, c.Command("forestall", "rollout", "undo", "shop", "--yes"))
+	wantAll("1.0 first")
+	if out, err := apply("bad"); err == nil || !strings.Contains(out, "rolled back") {
+		t.Error("the bad change was not reported")
+	}
+	wantAll("1.0 first")
+	if _, err := apply("second"); err != nil {
+		t.Error(err)
+	}
+	wantAll("1.0 second")
+	got := finish()
+	if t.Logf("%d of %d requests failed", got.Failed, got.Sent); got.Failed > 0 || got.OK == 0 {
+		t.Error(got.Error)
+	}
+}
