@@ -404,6 +404,7 @@ func TestPolicyRuleOrder(t *testing.T) {
 		{"floor", "risk-provision", []func(*Snapshot){always, withoutStandby, func(in *Snapshot) {
 			in.Spec.Standbys = append(in.Spec.Standbys, forestall.StandbyRule{Environment: "west", Tier: forestall.Hot, Count: 1})
 		}}},
+		{"spec-changed", "floor", []func(*Snapshot){always, withoutStandby, quiet, func(in *Snapshot) { in.Status.Pending = &forestall.Version{Revision: 1} }}},
 		{"floor", "prediction-off", []func(*Snapshot){always, withoutStandby, off}},
 		{"floor", "standby-failed", []func(*Snapshot){always, withoutStandby, quiet, broken}},
 		{"prediction-off", "stale", []func(*Snapshot){off, old}},

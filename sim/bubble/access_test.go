@@ -222,6 +222,8 @@ func TestSecretsReachNoViewerEventLogOrProbingNode(t *testing.T) {
 		spec := manualSpec("shop")
 		spec.Process.Env, spec.Process.Command = map[string]string{"PASSWORD": secret}, append(spec.Process.Command, "--token="+secret)
 		id := placed(c, spec)
+		spec.Process.Env["MODE"] = "new" // the secret is now in an earlier revision too
+		c.Apply(spec)
 		active, _ := c.State().Resource(id)
 		Call(c, c.API.ApplyEnvironment, &pb.ApplyEnvironmentRequest{Environment: &pb.Environment{Id: "cloud", FailureDomain: []string{"cloud"}, Provider: &pb.HostProvider{
 			Type: "exec", Command: []string{"/nonexistent", secret}, Setup: "login " + secret, Sizes: []*pb.HostSize{{Name: "small", HourlyCost: 1}},

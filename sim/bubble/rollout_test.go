@@ -1,6 +1,7 @@
 package bubble
 
 import (
+	"bytes"
 	"fmt"
 	"slices"
 	"strings"
@@ -13,6 +14,7 @@ import (
 	"github.com/forestall/forestall"
 	pb "github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/drivers/fake"
+	"github.com/forestall/forestall/server/fsm"
 )
 
 // rolloutLab runs the group shop with three instances of "v1" on three hosts.
@@ -209,6 +211,11 @@ func TestOtherInstancesAreRepairedDuringARollout(t *testing.T) {
 				Call(l.Cluster, l.API.PauseOperation, &pb.PauseOperationRequest{Id: id, Reason: "test"})
 				repaired := func() bool { return len(l.serving()) == 4 && string(l.Group("shop").Operation) == id }
 				l.world.Kill(victim.Location, victim.ID)
+				l.Until(15*time.Second, "the suspension", func() bool { return l.Group("shop").Suspended != "" })
+				var snapshot bytes.Buffer
+				l.must(l.State().Snapshot(&snapshot))
+				_, err := fsm.Restore(&snapshot)
+				l.must(err)
 				l.Until(15*time.Second, "the restart", repaired)
 				l.alter(func() { l.named[victim.Location].unpowered = 1 })
 				l.Until(time.Minute, "the failover", repaired)

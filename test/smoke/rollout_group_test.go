@@ -34,6 +34,12 @@ func TestGroupRollout(t *testing.T) {
 		t.Logf("%s", out)
 		return string(out), err
 	}
+	rollout := func(verb string, flags ...string) {
+		t.Helper()
+		if out, err := c.Command("forestall", append([]string{"rollout", verb, "shop", "--yes", "--timeout", "3m"}, flags...)...).CombinedOutput(); err != nil {
+			t.Fatalf("%v\n%s", err, out)
+		}
+	}
 	wantAll := func(want string) {
 		t.Helper()
 		r, err := c.GetGroup(t.Context(), &forestallpb.GetGroupRequest{Id: "shop"})
@@ -52,13 +58,13 @@ func TestGroupRollout(t *testing.T) {
 	wantAll("1.0 first")
 	finish := load(t, c.Dir, listen)
 
-	must(t, c.Command("forestall", "rollout", "start", "shop", "--artifact", dir+"/1.1", "--steps", "100", "--soak", "1s", "--yes"))
+	rollout("start", "--artifact", dir+"/1.1", "--steps", "100", "--soak", "1s")
 	wantAll("1.1 first")
 	status := must(t, c.Command("forestall", "rollout", "status", "shop"))
 	if t.Log(status); !strings.Contains(status, "3 of 3 instances updated") {
 		t.Error("the status lacks the progress")
 	}
-	must(t, c.Command("forestall", "rollout", "undo", "shop", "--yes"))
+	rollout("undo")
 	wantAll("1.0 first")
 	if out, err := apply("bad"); err == nil || !strings.Contains(out, "rolled back") {
 		t.Error("the bad change was not reported")
