@@ -79,6 +79,10 @@ type Config struct {
 	// stopped with SIGTERM or SIGINT, up to 1h. It does not delay a failover. With 0s, a
 	// writer is stopped when its lease expires. Default: 5m.
 	RestartGrace forestall.Duration `json:"restart_grace"`
+	// RouterGrace is how long a stopping agent waits for its router's requests and streams,
+	// up to 1m. New connections are refused meanwhile, so set it only if clients can use
+	// another router. Default: 0s.
+	RouterGrace forestall.Duration `json:"router_grace,omitempty"`
 	// Record is how long to keep raw telemetry in the recordings subdirectory of data_dir,
 	// for forestall backtest. Default: nothing is recorded.
 	Record forestall.Duration `json:"record,omitempty"`
@@ -194,6 +198,10 @@ func (c Config) Check() error {
 	}
 	if c.RestartGrace < 0 || c.RestartGrace.D() > time.Hour {
 		fault("restart_grace", c.RestartGrace.String(), "use 0s to 1h; the default is 5m")
+	}
+	// systemd kills the agent after 90 s, which would prevent the lease handover.
+	if c.RouterGrace < 0 || c.RouterGrace.D() > time.Minute {
+		fault("router_grace", c.RouterGrace.String(), "use 0s to 1m")
 	}
 	c.checkMonitoring(fault)
 	allow.Lists(c.Allow).Check(fault)

@@ -17,6 +17,7 @@ import (
 	"runtime"
 	"runtime/debug"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -226,7 +227,9 @@ func serve(ctx context.Context, cfg agent.Config, o options, level *slog.LevelVa
 	}
 	snmp.Shared.StoreIn(filepath.Join(cfg.DataDir, "interfaces"), log)
 	issued := tlsx.WorkloadIn(cfg.DataDir)
-	return agent.Run(ctx, cfg, agent.Parts{
+	var router atomic.Pointer[proxy.Proxy]
+	defer router.Store(nil) // an agent that has failed has no clients to wait for
+	return agent.Run(withRouterGrace(ctx, cfg.RouterGrace.D(), &router, log), cfg, agent.Parts{
 		Drivers: newDrivers(cfg, log),
 		Probes:  allProbes(),
 		Ask:     http.Ask,
@@ -238,6 +241,7 @@ func serve(ctx context.Context, cfg agent.Config, o options, level *slog.LevelVa
 			if err != nil {
 				return nil, err
 			}
+			router.Store(own)
 			return append(agent.Routers{own}, integrations(cfg, own.Routes(), epochValid, log, metrics)...), nil
 		},
 		ReadRouter: func(epochValid func(forestall.GroupID, uint64) bool) (agent.ReadRouter, error) {

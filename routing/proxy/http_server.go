@@ -79,6 +79,9 @@ func (h *httpServer) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
 		defer cancel()
 		defer context.AfterFunc(s.rt.lifetime, cancel)() // the connection outlives a removed site
 	}
+	if h.port.quiescing.Load() && r.Header.Get("Upgrade") == "" {
+		rw.Header().Set("Connection", "close")
+	}
 	start := ctx.Value(prefaceKey{}).(preface)
 	from := origin{Header: start.addressesFor(s.listen)}
 	switch s.listen.Affinity {

@@ -22,6 +22,7 @@ type port struct {
 	sites         atomic.Pointer[siteTable] // never empty: open connections keep using the last route
 	http          func() *httpServer        // starts the server on first use
 	end           context.CancelFunc        // closes the HTTP connections
+	quiescing     atomic.Bool               // see Proxy.Quiesce
 }
 
 // openPort listens on address for a first site.
