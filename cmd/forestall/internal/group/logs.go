@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
@@ -58,11 +59,17 @@ type logPrinter struct {
 }
 
 func (p *logPrinter) follow(ctx context.Context, q *forestallpb.GetLogsRequest) error {
+	existed := false
 	return p.env.Repeat(ctx, true, func(ctx context.Context, c *client.Client) (time.Duration, bool, error) {
 		page, err := c.Diagnostics.GetLogs(ctx, q)
+		if existed && errors.Is(err, forestall.ErrUnknown) {
+			fmt.Fprintln(p.env.Err, "the log has ended: "+format.If(q.GetResource() != "", "the selected instance of ")+"group "+p.group+" was removed")
+			return 0, true, nil
+		}
 		if err != nil {
 			return 0, false, err
 		}
+		existed = true
 		q.Cursor, *q.Tail = page.GetCursor(), max(q.GetTail(), defaultTail) // show how a new instance starts
 		if p.env.Output == "table" {
 			err = p.show(page)
