@@ -6,6 +6,9 @@ import (
 	"github.com/forestall/forestall"
 )
 
+// ObservedMembers enables replacing all active members of a group that is only observed.
+const ObservedMembers FeatureVersion = 6
+
 // checkMembers checks the members that spec lists against the cluster state.
 func (t *tx) checkMembers(spec forestall.GroupSpec) error {
 	members := spec.Members()
@@ -48,13 +51,27 @@ func (t *tx) withdrawUnlisted(spec forestall.GroupSpec) error {
 			g, _ = t.Group(spec.ID)
 			r.Role, r.Phase, r.PhaseSince, r.Reason, r.Index = forestall.RoleNone, forestall.Quarantine, t.now, "the group spec no longer lists it as active", t.index
 			t.putResource(r)
-			if t.activeCount(spec.ID) == 0 || t.checkRouteUsable(g.Route) != nil {
+			if t.activeCount(spec.ID) == 0 && t.Has(ObservedMembers) && onlyObserves(spec) {
+				// With an empty route, the planner adopts the members as it does for a new group.
+				g.Route.Endpoints = nil
+				g.Route.Version++
+				t.putGroupRecord(g)
+				t.emitRoute(g.Route, "")
+			} else if t.activeCount(spec.ID) == 0 || t.checkRouteUsable(g.Route) != nil {
 				return refusef("%s has the group's traffic, so its entry cannot be changed or removed; switch over first, or run forestall group release %s and apply the spec again", r.ID, spec.ID)
 			}
 			t.emitResource(EventResourcePhase, info, r, "%s is in phase %s: %s", r.ID, r.Phase, r.Reason)
 		}
 	}
 	return nil
+}
+
+// onlyObserves reports whether no listener, lease, command or standby depends on which members
+// of the group are active.
+func onlyObserves(spec forestall.GroupSpec) bool {
+	spec = spec.WithDefaults()
+	return spec.Policy.Autonomy == forestall.Observe && spec.Listen == nil && spec.WriterPolicy == forestall.Multi &&
+		!spec.Capabilities().RoleCommands && len(spec.Members()) == spec.Instances
 }
 
 // moving reports whether an operation of g is changing which resources are active.

@@ -59,6 +59,8 @@ func (k *situation) rules() []rule {
 	for _, r := range policy() {
 		switch r.class {
 		case "place":
+			// A member whose entry was changed must be removed before it is adopted again.
+			all = append(all, rule{"unlisted", true, (*situation).allMembersChanged, (*situation).removeUnlisted})
 			// Adoption waits if a failover or switchover can start now.
 			free := k.source != nil && !k.failed() && !k.moveDue() || !slices.ContainsFunc(k.standby, k.mayTakeOver)
 			all = append(all, rule{"adopt", true, func(k *situation) bool { return free && !k.restartable() && k.adoptMember().act }, (*situation).adoptMember})
@@ -222,6 +224,12 @@ func (k *situation) unlisted() *Member {
 		}
 	}
 	return nil
+}
+
+// allMembersChanged reports whether a new spec has replaced every active member of an observed
+// group (see fsm.ObservedMembers), and one of the old members is left.
+func (k *situation) allMembersChanged() bool {
+	return !k.in.Status.Routed && len(k.quarantined) > 0 && k.unlisted() != nil
 }
 
 func (k *situation) removeUnlisted() proposal {

@@ -3,7 +3,9 @@
 package existing
 
 import (
+	"bufio"
 	"fmt"
+	"io"
 	"regexp"
 	"strings"
 	"testing"
@@ -109,6 +111,7 @@ func TestDiscoverAndObserveNginxPostgresAndRedis(t *testing.T) {
 	if again := o.run("discover", "h1", "h2", "h1"); strings.Contains(again, "schema:") || strings.Count(again, "already manages it") != 10 {
 		t.Errorf("after applying every spec:\n%s", again)
 	}
+	correctPorts(o, found)
 	if after := fingerprint(); after != before {
 		t.Errorf("observing changed the hosts from\n%s\nto\n%s", before, after)
 	}
@@ -126,5 +129,34 @@ func TestDiscoverAndObserveNginxPostgresAndRedis(t *testing.T) {
 	}
 	if mainPID(hosts[0]) != "0" {
 		t.Error("nginx was restarted under autonomy observe")
+	}
+}
+
+// correctPorts changes the port of every member of two observed groups, and then releases one
+// of them while its log is followed.
+func correctPorts(o *operator, found string) {
+	changed := strings.NewReplacer("port: 82", "port: 80", "127.0.0.1:81", "127.0.0.1:80").Replace(found)
+	o.run(o.applying(changed)...)
+	for _, o.group = range []string{"admin", "private"} {
+		for _, r := range o.state().GetGroup().GetResources() {
+			if r.GetState() != "Active" || !strings.HasSuffix(r.GetAddress(), ":80") {
+				o.t.Errorf("after changing the port to 80: %v", r)
+			}
+		}
+	}
+
+	logs := o.cluster.Command("forestall", "logs", "private", "-f")
+	pipe, err := logs.StdoutPipe()
+	check(o.t, err)
+	logs.Stderr = logs.Stdout
+	check(o.t, o.at.Do(logs.Start))
+	defer logs.Process.Kill()
+	out := bufio.NewReader(pipe)
+	_, err = out.Peek(1)
+	check(o.t, err)
+	o.run("group", "release", "private", "--yes")
+	text, _ := io.ReadAll(out)
+	if err := logs.Wait(); err != nil || !strings.Contains(string(text), "group private was removed") {
+		o.t.Errorf("logs -f ended with %v:\n%s", err, text)
 	}
 }
