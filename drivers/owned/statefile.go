@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net"
 	"os"
 	"reflect"
 	"slices"
@@ -23,6 +24,7 @@ type Entry struct {
 	Task     forestall.TaskID     `json:"task"`  // the last accepted task
 	Port     int                  `json:"port"`
 	OwnData  bool                 `json:"own_data,omitempty"` // the driver created the data and may remove it
+	Portless bool                 `json:"portless,omitempty"` // the resource is a worker
 }
 
 func (e *Entry) entry() *Entry { return e }
@@ -39,8 +41,13 @@ func (e *Entry) Mine(ref drivers.Ref) error {
 	return nil
 }
 
-// Address returns the resource's host:port, or "" if it has no port yet.
-func (e *Entry) Address(host string) string { return Address(host, e.Port) }
+// Address returns the resource's host:port, or "" if it has no port yet. A worker has port 0.
+func (e *Entry) Address(host string) string {
+	if e.Portless {
+		return net.JoinHostPort(host, "0")
+	}
+	return Address(host, e.Port)
+}
 
 // Book is the name of a driver's state file in a resource's directory. R is the record
 // type stored in it and P is *R. Callers must serialize writes.

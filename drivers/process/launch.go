@@ -45,13 +45,13 @@ func (d *Driver) start(ctx context.Context, ref drivers.Ref) (record, error) {
 		if len(left) > 0 {
 			return errLeftoverProcesses
 		}
-		if r.Port, err = owned.FreePort(ref, ref.Spec.Process.Port, r.Port); err != nil {
+		if err := r.assignPort(ref); err != nil {
 			return err
 		}
 		if _, err := os.Stat(owned.PlaceOf(ref.Dir).Data()); errors.Is(err, os.ErrNotExist) {
 			r.OwnData = true
 		}
-		r.Launched = launchConfigOf(ref, r.Port)
+		r.Launched, r.Starting = launchConfigOf(ref, r.Port), true
 		r.LogStart = logSizes(owned.PlaceOf(ref.Dir))
 		r.Launch, r.PID, r.Start, r.Boot, r.SyncedAt = rand.Text(), 0, 0, "", time.Time{}
 		return nil

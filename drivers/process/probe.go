@@ -7,17 +7,12 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/internal/host/procset"
 	"github.com/forestall/forestall/probes"
 )
-
-// probeTimeout is how long an instance may fail its probes in a drill or a
-// rolling restart, after its readiness check has passed.
-const probeTimeout = time.Minute
 
 // runProbes runs the given probes once against the instance. It returns an error
 // for the first that fails. An inconclusive probe is reported but is no failure,
@@ -62,7 +57,7 @@ func readinessProbes(ref drivers.Ref, r record) []forestall.ProbeSpec {
 
 // drillProbes runs the group's probes against the temporary instance that a drill started.
 func (d *Driver) drillProbes(ctx context.Context, ref drivers.Ref, r record) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	ctx, cancel := limitStart(ctx, ref, false)
 	defer cancel()
 	// Skip probes with a fixed port: they would reach the real instance instead of the drill's.
 	specs := slices.DeleteFunc(slices.Clone(ref.Spec.Probes), func(p forestall.ProbeSpec) bool { return p.Options["port"] != "" })

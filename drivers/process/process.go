@@ -135,18 +135,18 @@ func (d *Driver) Check(spec forestall.GroupSpec) error {
 }
 
 // Provision implements drivers.Driver. A hot standby is started, with ${source} set,
-// and Provision waits for its readiness check. A warm standby must also pass the
-// probes and is then frozen: it uses memory but no CPU, and catches up when activated.
+// and Provision waits for its readiness check and probes. A warm standby
+// is then frozen: it uses memory but no CPU, and catches up when activated.
 // A cold standby gets only a directory and a port.
 func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 	if ref.Tier == forestall.Cold {
 		r, err := change(ctx, ref, func(r *record) (err error) {
 			if !r.alive() {
-				r.Port, err = owned.FreePort(ref, ref.Spec.Process.Port, r.Port)
+				err = r.assignPort(ref)
 			}
 			return err
 		})
-		return drivers.Result{Address: r.Address(ref.Host), Message: "directory and port reserved"}, ref.Wrap("provision", err)
+		return drivers.Result{Address: r.Address(ref.Host), Message: "reserved; it starts when it is activated"}, ref.Wrap("provision", err)
 	}
 	if r, err := stateFile.Read(owned.PlaceOf(ref.Dir)); err == nil && ref.Tier == forestall.Warm && r.alive() && !r.SyncedAt.IsZero() {
 		if err = r.Mine(ref); err == nil {
@@ -154,12 +154,15 @@ func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result
 		}
 		return drivers.Result{Address: r.Address(ref.Host), Message: "frozen"}, ref.Wrap("provision", err)
 	}
+	ctx, cancel := limitStart(ctx, ref, true)
+	defer cancel()
 	r, message, err := d.up(ctx, ref)
 	if err == nil {
-		err = d.staysUp(ctx, ref, r)
+		err = d.staysUp(ctx, ref, r, daemonizesWithin)
 	}
-	if err == nil && ref.Tier == forestall.Warm { // it cannot be probed once it is frozen
-		_, err = d.awaitProbes(ctx, ref, r, readinessProbes(ref, r))
+	if err == nil {
+		r.Starting = r.Starting || ref.Tier == forestall.Warm // it cannot be probed once it is frozen
+		err = d.finishStart(ctx, ref, r)
 	}
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("provision", err)
@@ -195,45 +198,6 @@ func (d *Driver) up(ctx context.Context, ref drivers.Ref) (record, string, error
 	return r, fmt.Sprintf("pid %d ready after %v: %s", r.PID, time.Since(began).Round(time.Millisecond), message), err
 }
 
-// await repeats check until it passes, the main process exits or ctx ends.
-func (d *Driver) await(ctx context.Context, ref drivers.Ref, r record, check func() (string, error)) (string, error) {
-	began, why := time.Now(), ""
-	for wait := 5 * time.Millisecond; ; wait = min(2*wait, 250*time.Millisecond) {
-		message, err := check()
-		switch {
-		case !r.alive():
-			return "", d.failedStart(ctx, ref, r)
-		case err == nil:
-			return message, nil
-		case ctx.Err() == nil:
-			why = err.Error()
-		}
-		ref.Report(50, fmt.Sprintf("not ready for %v: %s", time.Since(began).Round(time.Second), why))
-		if err := owned.Sleep(ctx, wait); err != nil {
-			return "", fmt.Errorf("not ready after %v (%s; %s): %w", time.Since(began).Round(time.Millisecond), why, lastOutput(ref, r), err)
-		}
-	}
-}
-
-// staysUp checks that the main process keeps running briefly after it becomes ready. This
-// detects a program that daemonizes, whose port opens before the parent exits.
-func (d *Driver) staysUp(ctx context.Context, ref drivers.Ref, r record) error {
-	brief, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
-	defer cancel()
-	if r.mainProcess().Ended(brief) == nil {
-		return d.failedStart(ctx, ref, r)
-	}
-	return ctx.Err()
-}
-
-// failedStart kills any processes that remain after the main process has exited, and returns
-// an error that explains the exit.
-func (d *Driver) failedStart(ctx context.Context, ref drivers.Ref, r record) error {
-	d.watch.Reap(ref.Resource, r.mainProcess())
-	err := d.target(ref).stop(ctx, 0)
-	return errors.Join(fmt.Errorf("the process exited during startup%s", d.postMortem(ref, r)), err)
-}
-
 // request sends the ready, serve or drain request to an instance.
 func (d *Driver) request(ctx context.Context, ref drivers.Ref, r record, c forestall.HTTPCheck) (string, error) {
 	address := r.Address(ref.Host)
@@ -241,8 +205,11 @@ func (d *Driver) request(ctx context.Context, ref drivers.Ref, r record, c fores
 }
 
 // checkReady sends the process.ready request once. Without one, it only checks that the port
-// accepts a connection.
+// accepts a connection. A worker has neither.
 func (d *Driver) checkReady(ctx context.Context, ref drivers.Ref, r record) (string, error) {
+	if r.Portless {
+		return "running as a worker without a port", nil
+	}
 	if c := ref.Spec.Process.Ready; c != nil {
 		return d.request(ctx, ref, r, *c)
 	}
@@ -271,6 +238,8 @@ func (d *Driver) Restart(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 // serve starts the process and, if the should callback returns true, sends it the
 // process.serve request.
 func (d *Driver) serve(ctx context.Context, ref drivers.Ref, verb string, should func(*record) bool) (drivers.Result, error) {
+	ctx, cancel := limitStart(ctx, ref, ref.Tier == forestall.Cold)
+	defer cancel()
 	r, message, err := d.up(ctx, ref)
 	if err != nil {
 		return drivers.Result{Address: r.Address(ref.Host)}, ref.Wrap(verb, err)
@@ -285,10 +254,8 @@ func (d *Driver) serve(ctx context.Context, ref drivers.Ref, verb string, should
 		}
 		r, err = change(ctx, ref, func(r *record) error { r.Serving = true; return nil })
 	}
-	if err == nil && ref.Restarting { // an error makes the agent restore the previous configuration
-		ctx, cancel := context.WithTimeout(ctx, probeTimeout)
-		defer cancel()
-		_, err = d.awaitProbes(ctx, ref, r, readinessProbes(ref, r))
+	if err == nil {
+		err = d.finishStart(ctx, ref, r)
 	}
 	return drivers.Result{Address: r.Address(ref.Host), Message: message}, ref.Wrap(verb, err)
 }
@@ -301,6 +268,8 @@ func (d *Driver) Drain(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 	case err != nil:
 	case !r.alive():
 		out.Message = "not running: nothing to drain"
+	case r.Portless:
+		out.Message = "a worker finishes its jobs when it is stopped"
 	case c == nil:
 		out.Message = "no process.drain request is configured; only the routers drain connections"
 	default:
@@ -340,6 +309,9 @@ func (d *Driver) Drill(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 	r, err := change(ctx, ref, func(*record) error { return nil })
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("drill", err)
+	}
+	if ref.Spec.IsWorker() { // a copy would take real jobs
+		return drivers.Result{Address: r.Address(ref.Host), Message: "the worker's program and user exist; it was not started"}, ref.Wrap("drill", d.checkLaunch(ref, 0))
 	}
 	spec := *ref.Spec.Process
 	spec.Port = 0
@@ -382,6 +354,8 @@ func (d *Driver) runDrill(ctx context.Context, ref, copyRef drivers.Ref, own rec
 			return "", fmt.Errorf("copy the data directory: %w", err)
 		}
 	}
+	ctx, cancel := limitStart(ctx, ref, true)
+	defer cancel()
 	r, message, err := d.up(ctx, copyRef)
 	if err != nil {
 		return "", err

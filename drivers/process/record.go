@@ -33,6 +33,8 @@ type record struct {
 	// Serving is true if the instance was activated and has not been drained or fenced
 	// since.
 	Serving bool `json:"serving,omitempty"`
+	// Starting is true until a task has seen the current process pass its probes.
+	Starting bool `json:"starting,omitempty"`
 	// SyncedAt is when the readiness check last passed before a freeze. It is zero if the
 	// instance is not frozen.
 	SyncedAt time.Time `json:"synced_at,omitzero"`

@@ -35,9 +35,6 @@ type record struct {
 
 const stateFile = owned.Book[record, *record]("systemd.json")
 
-// startTimeout is how long a started unit may take to pass its probes.
-const startTimeout = 90 * time.Second
-
 // revertTimeout limits the stop of a unit that was started for an adoption that failed.
 const revertTimeout = 10 * time.Second
 
@@ -89,6 +86,7 @@ func (r *record) bind(ref drivers.Ref) error {
 		return fmt.Errorf("systemd.units does not list %s: %w", ref.Resource, forestall.ErrInvalid)
 	default:
 		r.Unit, r.Port = ref.Spec.Systemd.Units[i].Service(), ref.Spec.Systemd.Units[i].Port
+		r.Portless = r.Port == 0
 	}
 	return nil
 }
@@ -195,7 +193,11 @@ func (d *Driver) start(ctx context.Context, ref drivers.Ref, r *record, u unit) 
 			return fmt.Errorf("start %s: %w", r.Unit, err)
 		}
 	}
-	if err := d.awaitReady(ctx, ref, r); err != nil {
+	err := d.awaitReady(ctx, ref, r)
+	if err == nil && !u.active() {
+		err = d.staysUp(ctx, ref, *r)
+	}
+	if err != nil {
 		return fmt.Errorf("%w; journal: %s", err, journalTail(ctx, r.Unit))
 	}
 	if err := d.systemd.stopAfterHandOver(ctx, r.Unit); err != nil {
@@ -205,7 +207,8 @@ func (d *Driver) start(ctx context.Context, ref drivers.Ref, r *record, u unit) 
 }
 
 func (d *Driver) awaitReady(ctx context.Context, ref drivers.Ref, r *record) error {
-	ctx, cancel := context.WithTimeout(ctx, startTimeout)
+	began, why := time.Now(), "systemd has not responded"
+	ctx, cancel := context.WithTimeout(ctx, ref.Spec.StartLimit())
 	defer cancel()
 	for pause := pollInterval; ; pause = min(2*pause, 250*time.Millisecond) {
 		u, err := d.status(ctx, *r)
@@ -213,6 +216,8 @@ func (d *Driver) awaitReady(ctx context.Context, ref drivers.Ref, r *record) err
 			err = stateFile.Edit(owned.PlaceOf(ref.Dir), r, func(r *record) { r.Cgroup = cmp.Or(u.text("ControlGroup"), r.Cgroup) })
 		}
 		switch {
+		case ctx.Err() != nil:
+			return ready.NotReady(ctx, began, why)
 		case err != nil:
 			return err
 		case u.stopped():
@@ -224,11 +229,32 @@ func (d *Driver) awaitReady(ctx context.Context, ref drivers.Ref, r *record) err
 		default:
 			err = errors.New(u.String())
 		}
-		ref.Report(50, err.Error())
+		if ctx.Err() == nil {
+			why = err.Error()
+		}
+		ref.Report(50, why)
 		if owned.Sleep(ctx, pause) != nil {
-			return err
+			return ready.NotReady(ctx, began, why)
 		}
 	}
+}
+
+// staysUp checks that a unit without probes neither stops nor restarts soon after its start.
+// It skips a service whose clients are waiting for a takeover or restart.
+func (d *Driver) staysUp(ctx context.Context, ref drivers.Ref, r record) error {
+	clientsWait := !r.Portless && (r.Warm || ref.Restarting || ref.Spec.WriterPolicy == forestall.Single)
+	if len(ref.Spec.Probes) > 0 || clientsWait {
+		return nil
+	}
+	started := d.lastStatus(r.Resource)
+	if err := owned.Sleep(ctx, ready.SurvivalTime); err != nil {
+		return err
+	}
+	u, err := d.status(ctx, r)
+	if err == nil && (!u.active() || u["NRestarts"] != started["NRestarts"]) {
+		err = fmt.Errorf("the unit exited during startup: %v", u)
+	}
+	return err
 }
 
 // stop blocks further starts of the unit, if it has a start gate, and stops all its processes.
@@ -304,6 +330,8 @@ func (d *Driver) Drill(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 		}
 		_, fenceErr := d.checkFence(ctx, ref.Dir, r, u)
 		return drivers.Result{Message: "the unit and its start gate are installed; it was not started"}, cmp.Or(err, fenceErr)
+	case r.Portless && u.stopped(): // it would take real jobs
+		return drivers.Result{Message: "the worker's unit is installed; it was not started"}, nil
 	case !u.stopped():
 		return drivers.Result{Message: "the running unit passed its probes"}, d.awaitReady(ctx, ref, &r)
 	}

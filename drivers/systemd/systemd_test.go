@@ -74,7 +74,7 @@ func install(t *testing.T, name string, policy forestall.WriterPolicy, settings 
 	systemctl(t, "daemon-reload")
 	spec := forestall.GroupSpec{ID: "web", Kind: forestall.Service, Driver: "systemd", WriterPolicy: policy, Home: "east", Systemd: &forestall.SystemdSpec{
 		Units: []forestall.SystemdUnit{{Name: name, Node: "n1", Port: port}, {Name: name, Node: "n2", Port: port, Standby: true}},
-	}}.WithDefaults()
+	}, Probes: []forestall.ProbeSpec{{Name: "port", Type: "tcp"}}}.WithDefaults()
 	return drivers.Ref{Task: "t", Group: "web", Resource: spec.Members()[0].ID, Node: "n1", Epoch: 1, Spec: spec, Dir: filepath.Join(t.TempDir(), "web-n1-"+name), Host: "127.0.0.1"}
 }
 

@@ -58,6 +58,9 @@ type reach struct {
 	holdsData bool      // a TCP connect does not show that it works
 	serial    bool      // one slow command blocks all clients
 	busyAt    time.Time // it last ran without responding to its agent
+
+	runningWorker bool      // it has no port, and should be running
+	heartbeatDue  time.Time // see checkHeartbeat
 }
 
 // describe copies the parts of the cluster state that the reachability checks need.
@@ -67,6 +70,7 @@ func (r *reach) describe(m forestall.Resource, spec forestall.GroupSpec, members
 	can := spec.Capabilities()
 	r.serial, r.holdsData, r.watched = can.SingleThreaded, can.HoldsData, can.FixedMembers
 	r.selfSufficient = r.watched && spec.WriterPolicy == forestall.Multi && !can.RoleCommands && (m.IsActive() || m.Tier == forestall.Hot)
+	r.runningWorker = (m.IsActive() || m.Role == forestall.RoleStandby && m.Tier == forestall.Hot) && spec.IsWorker()
 	l := spec.Listen
 	r.metered = l != nil && l.Protocol != "" && l.Protocol != forestall.ProtocolTCP && l.TLS != forestall.TLSPass
 	if m.IsActive() {
@@ -141,7 +145,7 @@ func (s *Store) Dials(now time.Time) map[forestall.ResourceID]string {
 	due := map[forestall.ResourceID]string{}
 	for id, r := range s.resources {
 		suspect := !r.failingSince.IsZero() || s.node(r.owner).notReporting(now)
-		if r.address != "" && (now.Sub(r.dialedAt) >= dialEvery || suspect && r.leaderHasPath()) {
+		if r.address != "" && !r.runningWorker && (now.Sub(r.dialedAt) >= dialEvery || suspect && r.leaderHasPath()) {
 			due[id] = r.address
 		}
 	}
@@ -222,6 +226,7 @@ func (s *Store) observe(r *resource, seen *scheduler.Observation, now time.Time)
 	if clients {
 		seen.Confirmed = append(seen.Confirmed, clientsObserver)
 	}
+	s.checkHeartbeat(r, seen, now)
 	cutOff := r.address != "" && !remote && witnesses > 0 && witnesses+len(seen.Confirmed) >= max(2, r.policy.Observers)
 	seen.Unreachable = cutOff || clients || silent && refused && !remote
 	switch {

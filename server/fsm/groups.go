@@ -214,6 +214,9 @@ func (t *tx) deleteGroup(c DeleteGroup) error {
 	if stops && g.Spec.Members() != nil && g.Spec.Capabilities().Unmanaged {
 		c.Disposition = forestall.HandBack // the driver stops nothing
 	}
+	if c.Disposition == forestall.Stop {
+		t.cancelStart(&g)
+	}
 	left := t.ResourcesOf(c.ID)
 	running, _ := t.Operation(g.Operation)
 	switch {

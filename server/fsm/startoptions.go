@@ -2,9 +2,27 @@ package fsm
 
 import "github.com/forestall/forestall"
 
-// StartOptions enables start_timeout and systemd units without a port.
+// StartOptions enables start_timeout, systemd units without a port, and the deletion of a
+// service that is starting.
 const StartOptions FeatureVersion = 6
 
 func usesStartOptions(s forestall.GroupSpec) bool {
 	return s.StartTimeout != 0 || s.Systemd != nil && s.IsWorker()
+}
+
+// cancelStart cancels the operation of g if it is starting a service.
+// A start can take an hour and is retried after it fails, so a deletion cannot wait for its end.
+func (t *tx) cancelStart(g *forestall.Group) {
+	op, _ := t.Operation(g.Operation)
+	destination, _ := t.Resource(op.Destination)
+	activating := destination.Phase == forestall.Activating
+	starts := op.Kind == forestall.PreProvision || op.Kind == forestall.Restart || op.Kind == forestall.Failover && activating
+	if !starts || !t.Has(StartOptions) || g.Spec.StartLimit() == 0 || g.Recovery != nil || g.Suspended != "" {
+		return
+	}
+	if activating { // it may have begun to write
+		destination.Phase, destination.PhaseSince, destination.Index = forestall.Fencing, t.now, t.index
+		t.putResource(destination)
+	}
+	t.end(g, op, EndOperation{ID: op.ID, State: forestall.Cancelled, Error: "the group is deleted"})
 }

@@ -22,7 +22,7 @@ func baselineTaskOf(op forestall.Operation, verb forestall.TaskVerb) forestall.T
 // pendingBaselineTask returns the baseline's first task that has not succeeded, and its result
 // so far. The task has no verb once both have succeeded.
 func (r run) pendingBaselineTask() (forestall.Task, forestall.TaskResult) {
-	for _, t := range []forestall.Task{r.task(forestall.VerbProvision, r.base, provisionWithin), r.task(forestall.VerbActivate, r.base, activateWithin)} {
+	for _, t := range []forestall.Task{r.task(forestall.VerbProvision, r.base, r.startLimit(provisionWithin)), r.task(forestall.VerbActivate, r.base, activateWithin)} {
 		t.ID, t.Source = baselineTaskOf(r.op, t.Verb), r.src.Address
 		if res := r.v.Tasks[t.ID]; !res.Done || !res.OK {
 			return t, res

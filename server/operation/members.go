@@ -2,7 +2,6 @@ package operation
 
 import (
 	"cmp"
-	"time"
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/server/fsm"
@@ -17,18 +16,7 @@ const (
 	stepDeactivate = "deactivate"
 )
 
-// startWithin is the time limit for starting a listed member that is stopped.
-const startWithin = 2 * time.Minute
-
 func (r run) hasFixedMembers() bool { return r.spec.Capabilities().FixedMembers }
-
-// startLimit returns the time limit of a task that activates or restarts a resource.
-func (r run) startLimit(usual time.Duration) time.Duration {
-	if can := r.spec.Capabilities(); can.FixedMembers && !can.Unmanaged {
-		return startWithin
-	}
-	return usual
-}
 
 // listedActive reports whether the destination is a listed member that becomes active as
 // soon as it is adopted.

@@ -474,9 +474,9 @@ func (r run) activate(after func(address string) []fsm.Command) Step {
 		begin.Phase, begin.ReadyAt = forestall.Activating, r.v.Seen[r.dst.ID].At
 		return do(begin)
 	}
-	within := r.startLimit(activateWithin)
+	within := r.activationLimit()
 	if r.dst.Tier == forestall.Cold {
-		within = provisionWithin
+		within = max(within, provisionWithin)
 	}
 	t := r.task(forestall.VerbActivate, r.dst, within)
 	if r.src.Health != forestall.HealthFailed {

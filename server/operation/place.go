@@ -40,7 +40,7 @@ func (r run) preProvision() Step {
 			return r.retryWithBackoff(verb, failure)
 		case failure != "":
 			return r.abort("provisioning failed: %s", failure)
-		case !done && t.Timeout.D() > provisionWithin && min(r.waited(), r.now.Sub(r.v.Progressed)) > provisionWithin:
+		case !done && t.Timeout.D() == copyWithin && min(r.waited(), r.now.Sub(r.v.Progressed)) > provisionWithin:
 			return r.abort("provisioning failed: no progress for %s (last: %q)", provisionWithin, res.Message)
 		case !done && r.destinationAgentGone():
 			return r.abort("provisioning failed: the agent on %s stopped reporting", r.dst.Node)
@@ -48,6 +48,9 @@ func (r run) preProvision() Step {
 			return r.abort("provisioning failed: the source %s failed (%s) before the copy was complete", r.src.ID, r.src.Reason)
 		case !done:
 			return r.inFlight(t, res)
+		}
+		if r.spec.IsWorker() {
+			return do(r.advance("prove", "%s", res.Message))
 		}
 		if can := r.spec.Capabilities(); can.Backups || can.FromBackup { // the message names the origin of the data
 			return do(r.advance("prove", "listening on %s: %s", res.Address, res.Message))
@@ -129,7 +132,7 @@ func provisionLimit(spec forestall.GroupSpec, op forestall.Operation) time.Durat
 	if spec.Capabilities().HoldsData && op.Source != "" {
 		return copyWithin
 	}
-	return provisionWithin
+	return allowStart(spec, provisionWithin)
 }
 
 // destinationAgentGone reports whether the destination's agent has been disconnected for
@@ -170,6 +173,9 @@ func (r run) sourceGone() bool {
 
 // prove makes the provisioned resource a standby once it reports ready.
 func (r run) prove() Step {
+	if step, pending := r.watchNewProcess(); pending {
+		return step
+	}
 	if ready, why := r.ready(r.dst); !ready {
 		if !r.isRejoin() && r.destinationAgentGone() {
 			return r.abort("the agent on %s stopped reporting", r.dst.Node)

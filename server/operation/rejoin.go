@@ -30,7 +30,7 @@ func (r run) beginRejoin() Step {
 	switch r.dst.Phase {
 	case forestall.Quarantine:
 		back := r.transition(r.dst.ID, fsm.TriggerRejoin, "rejoining as a standby of %s", r.upstream())
-		back.Health, back.Phase, back.Tier = forestall.Unknown, forestall.Provisioning, cmp.Or(r.op.Tier, forestall.Hot)
+		back.Health, back.Phase, back.Tier = forestall.Unknown, forestall.Provisioning, cmp.Or(r.workerTier(r.dst), r.op.Tier, forestall.Hot)
 		return do(back, next)
 	case forestall.Steady:
 		lost := r.transition(r.dst.ID, fsm.TriggerUnready, "rejoining as a standby of %s", r.upstream())
@@ -55,7 +55,7 @@ func (r run) isRejoin() bool {
 
 // runRejoin runs the provision task of a rejoin.
 func (r run) runRejoin() Step {
-	t := r.task(forestall.VerbProvision, r.dst, provisionWithin)
+	t := r.task(forestall.VerbProvision, r.dst, r.startLimit(provisionWithin))
 	t.Source, t.From, t.Sync = r.sourceAddress(), r.copySource(), r.initialSyncSet()
 	if r.hasFixedMembers() && (r.dst.Health == forestall.HealthFailed || r.dst.Tier == forestall.Hot) {
 		t.How = forestall.FenceImmediate // kill it if it does not respond
@@ -64,7 +64,7 @@ func (r run) runRejoin() Step {
 	switch {
 	case r.hasFixedMembers() && failure != "":
 		return r.failRejoin("%s", failure)
-	case r.hasFixedMembers() && done:
+	case done && failure == "" && (r.hasFixedMembers() || r.spec.IsWorker()):
 		return do(r.advance("prove", "%s", res.Message))
 	case failure != "":
 		return r.failRejoin("could not start replication from %s: %s", r.upstream(), failure)

@@ -9,7 +9,7 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// stepVerify is the last step of a forced restart.
+// stepVerify is the last step of a forced restart, and of a restart that no probe confirms.
 const stepVerify = "verify"
 
 // StepKill replaces the first step of an automatic restart whose source hangs.
@@ -105,7 +105,8 @@ func (r run) serves(res forestall.Resource) (bool, string) {
 func (r run) restarted(res forestall.TaskResult) Step {
 	var c []fsm.Command
 	moved := res.Address != "" && res.Address != r.src.Address
-	if moved || !r.forced() {
+	verify := r.forced() || r.onlyPortChecked()
+	if moved || !verify {
 		c = r.reassess(res)
 	}
 	outdated := func(e forestall.Endpoint) bool { return e.Resource == r.src.ID && e.Address != res.Address }
@@ -117,7 +118,7 @@ func (r run) restarted(res forestall.TaskResult) Step {
 	if elsewhere || queued || r.single() && r.g.Route.Epoch != r.g.Epoch {
 		c = append(c, r.route(routing.Readdress(route, r.src.ID, cmp.Or(res.Address, r.src.Address)), r.g.Epoch))
 	}
-	if r.forced() {
+	if verify {
 		return do(append(c, r.advance(stepVerify, "%s", res.Message))...)
 	}
 	return do(append(c, r.end())...)
@@ -198,7 +199,7 @@ func (r run) redirect() Step {
 // drill starts a temporary copy from the destination's data, checks that it works, and stops
 // it. Active instances are not affected.
 func (r run) drill() Step {
-	t := r.task(forestall.VerbDrill, r.dst, drillWithin)
+	t := r.task(forestall.VerbDrill, r.dst, r.startLimit(drillWithin))
 	t.Source = r.dst.Address
 	res, done, failure := r.outcome(t)
 	switch {

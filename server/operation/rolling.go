@@ -247,7 +247,7 @@ func restartTaskOf(op forestall.Operation) forestall.TaskID {
 }
 
 func (r run) restartTask(m forestall.Resource) forestall.Task {
-	t := r.task(forestall.VerbReconfigure, m, reconfigureWithin)
+	t := r.task(forestall.VerbReconfigure, m, reconfigureLimit(r.spec))
 	other, _ := r.servingBeside(m)
 	t.ID, t.Source = restartTaskOf(r.op), other.Address
 	return t
@@ -346,7 +346,7 @@ func (r run) stopRollingRestart(end fsm.EndOperation) Step {
 		m.Address = cmp.Or(res.Address, m.Address)
 	}
 	if works && m.Phase == forestall.Draining {
-		t := r.task(forestall.VerbActivate, m, activateWithin)
+		t := r.task(forestall.VerbActivate, m, r.startLimit(activateWithin))
 		res, done, failure := r.outcome(t)
 		if !done {
 			return r.inFlight(t, res)

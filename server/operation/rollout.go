@@ -72,7 +72,7 @@ func (r run) advanceRelease() Step {
 		}
 		return do(append(c, r.advance("provision", "%s (%s) placed on %s in %s%s", r.op.Destination, r.describeVersion(), r.op.Node, r.op.Environment, placed))...)
 	case string(forestall.VerbProvision):
-		t := r.task(forestall.VerbProvision, r.dst, provisionWithin)
+		t := r.task(forestall.VerbProvision, r.dst, r.startLimit(provisionWithin))
 		t.Source = r.workingAddress()
 		switch res, done, failure := r.outcome(t); {
 		case failure != "":

@@ -460,7 +460,7 @@ func (r run) completePromotion(verb string) Step {
 // awaitPromotion waits until the destination is the writer, and ends the move. If the
 // promotion fails, the destination is retried or fenced, because it may have begun to write.
 func (r run) awaitPromotion() Step {
-	t := r.task(forestall.VerbActivate, r.dst, r.startLimit(activateWithin))
+	t := r.task(forestall.VerbActivate, r.dst, r.activationLimit())
 	if r.op.Kind == forestall.Failover && r.spec.Capabilities().Synchronous && r.dst.ID != r.src.ID && r.acknowledgedFence() {
 		t.Source = r.src.Address // the standby first fetches the log that it has not received
 	}
@@ -574,7 +574,7 @@ func (r run) regrant(undone fsm.EndOperation) Step {
 	case r.op.Step == "undo":
 		return again("epoch %d granted to %s to restart it as the primary", r.g.NextEpoch(), r.src.ID)
 	}
-	t := r.task(forestall.VerbActivate, r.src, activateWithin)
+	t := r.task(forestall.VerbActivate, r.src, r.startLimit(activateWithin))
 	res, done, failure := r.outcome(t)
 	switch {
 	case failure != "":

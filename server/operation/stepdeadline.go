@@ -25,10 +25,10 @@ func StepDeadline(s fsm.State, op forestall.Operation) time.Time {
 	if op.State != forestall.Running && op.State != forestall.Undoing {
 		return time.Time{}
 	}
-	if action, _ := fsm.RestartStep(op); action == "restart" {
-		return StepStart(op).Add(reconfigureWithin + taskSlack)
-	}
 	g, _ := s.Group(op.Group)
+	if action, _ := fsm.RestartStep(op); action == "restart" {
+		return StepStart(op).Add(reconfigureLimit(g.Spec) + taskSlack)
+	}
 	dst, _ := s.Resource(op.Destination)
 	p := g.Spec.WithDefaults().Policy
 	if m := g.Spec.Capabilities().Migration; m != nil && op.Kind == forestall.Migrate && op.State == forestall.Running && !op.NoReturn {
@@ -57,7 +57,7 @@ func StepDeadline(s fsm.State, op forestall.Operation) time.Time {
 		}
 		p.Ramp.Soak = forestall.Duration(soakAtMost(soak.D(), g.Spec.WithDefaults().Probes))
 	}
-	return StepStart(op).Add(stepLimit(p, dst.Tier, op.Step))
+	return StepStart(op).Add(stepLimit(p, dst.Tier, op.Step) + startTime(g.Spec, op.Step))
 }
 
 // gateNeedsOperatorAfter is how long an approval check may block a rollout before an operator

@@ -103,7 +103,7 @@ func (r run) undoMove(undone fsm.EndOperation) Step {
 	}
 	if r.dst.Phase == forestall.Activating || r.dst.IsActive() {
 		back := r.transition(r.dst.ID, fsm.TriggerRollBack, "rolled back")
-		back.Role, back.Phase = forestall.RoleStandby, forestall.Steady
+		back.Role, back.Phase, back.Tier = forestall.RoleStandby, forestall.Steady, r.workerTier(r.dst)
 		c = append(c, back)
 	}
 	if r.op.Kind == forestall.Rollout {

@@ -147,6 +147,7 @@ func (l *Loop) reconcile(ctx context.Context, groups []forestall.GroupID, now ti
 	l.replaceWatchers(ctx, groups, now)
 	l.synchronize(ctx, groups, now)
 	l.removeLeftovers(ctx, groups, now)
+	l.stopInactiveWorkers(groups, now)
 	l.recordAgentState(ctx, groups)
 	l.scopeLeases(ctx, groups, now)
 	l.delegate(ctx, groups, now)

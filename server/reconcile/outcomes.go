@@ -178,6 +178,8 @@ func (p prediction) outcome(s fsm.State, now time.Time) (forestall.Outcome, bool
 		return result(forestall.Censored, now, "%s was stopped to become a standby, so the outcome is unknown", p.source)
 	case r.Health == forestall.HealthFailed && r.HealthSince.After(p.from):
 		return result(forestall.Verified, r.HealthSince, "%s failed %s later: %s", p.source, r.HealthSince.Sub(p.from).Round(time.Millisecond), r.Reason)
+	case !r.IsActive() && g.Spec.IsWorker():
+		return result(forestall.Censored, now, "%s was stopped after it was replaced, so the outcome is unknown", p.source)
 	case age > due && command != "":
 		return result(forestall.Censored, now, "%s may have removed the risk, so it is unknown whether %s would have failed", command, p.source)
 	case age > due:

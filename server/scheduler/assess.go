@@ -34,6 +34,7 @@ func AssessGroups(s fsm.State, v View, groups []forestall.GroupID, now time.Time
 	// The faults of a VM that should be stopped are ignored. Its health still expires, because a
 	// healthy resource keeps its lost host from being fenced.
 	stopping := map[forestall.GroupID]bool{}
+	worker := map[forestall.GroupID]bool{}        // the same applies to a quarantined worker
 	restarting := map[forestall.ResourceID]bool{} // planned downtime is not a failure
 	for r := range s.ResourcesIn(groups) {
 		if at, ok := v.Seen[r.ID]; ok && steadyActive(&r) && at.justRunning(now) {
@@ -48,7 +49,7 @@ func AssessGroups(s fsm.State, v View, groups []forestall.GroupID, now time.Time
 			p, released[r.Group] = g.Spec.WithDefaults().Policy, fsm.HandBackMode(op) != "" || g.Recovery != nil
 			stopping[r.Group] = g.Spec.Stopped() || op.Kind == forestall.StopVM
 			policies[r.Group], restarting[fsm.Restarting(op)] = p, true
-			holdsData[r.Group] = g.Spec.Capabilities().HoldsData
+			holdsData[r.Group], worker[r.Group] = g.Spec.Capabilities().HoldsData, g.Spec.IsWorker()
 			if op.Relocates() && op.NoReturn { // its new node has not reported yet
 				restarting[op.Source] = true
 			}
@@ -60,7 +61,7 @@ func AssessGroups(s fsm.State, v View, groups []forestall.GroupID, now time.Time
 			continue
 		}
 		a := newAssessment(r, p, v, holds, now)
-		a.inMaintenance = a.inMaintenance || stopping[r.Group]
+		a.inMaintenance = a.inMaintenance || stopping[r.Group] || worker[r.Group] && r.Phase == forestall.Quarantine
 		a.writerUnconfirmed, a.legacy, a.holdsData = !writing[r.Group], !s.Has(fsm.Availability), holdsData[r.Group]
 		if a.writerUnconfirmed && r.Role == forestall.RoleStandby {
 			claim, _ := s.Operation(r.Claim)

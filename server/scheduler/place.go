@@ -116,6 +116,7 @@ func (k *situation) placeIn(env forestall.EnvironmentID, tier forestall.Tier) *p
 // lower node score, fewer of the group's resources, fewer failed attempts, tighter packing of
 // a provider's hosts, more free memory for a VM, less load, and a lower ID.
 func (k *situation) placeAmong(env forestall.EnvironmentID, tier forestall.Tier, selected func(forestall.Node) bool) *placement {
+	tier = k.allowedTier(tier)
 	p := &placement{env: env, tier: tier}
 	e := k.environment(env)
 	if e == nil {
@@ -283,7 +284,7 @@ func (k *situation) inTime(p *placement) forestall.Guard {
 	case took <= 0:
 		return guard("in-time", true, "not measured yet", left(s.LowerMS).String(), "")
 	}
-	if hot := k.in.Activation[forestall.Hot].D(); took > left(s.MedianMS) && hot > 0 && hot < took {
+	if hot := k.in.Activation[forestall.Hot].D(); took > left(s.MedianMS) && hot > 0 && hot < took && !k.in.Status.Worker {
 		p.tier, took = forestall.Hot, hot
 	}
 	p.late = took > left(s.MedianMS)

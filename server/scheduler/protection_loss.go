@@ -66,6 +66,9 @@ func (l loss) applyTo(in Snapshot) Snapshot {
 			FailingSince: in.Now.Add(-in.Spec.Policy.OnFailure.Grace.D()),
 			Confirmed:    []forestall.NodeID{"the leader"}, // it confirms a failure when the agent stops reporting
 		}
+		if len(m.Seen.FailingFrom) == 0 && in.Status.Worker {
+			m.Seen.FailingFrom = []forestall.NodeID{HeartbeatObserver}
+		}
 	}
 	return in
 }

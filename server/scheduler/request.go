@@ -218,7 +218,7 @@ func (k *situation) requestedProposal() proposal {
 // according to the standby rules. A group's first resource goes to its home environment.
 func (k *situation) placeRequested(env forestall.EnvironmentID) *placement {
 	var rules []forestall.StandbyRule
-	tier := forestall.Hot
+	tier := k.defaultTier()
 	for _, r := range k.in.Spec.Standbys {
 		if k.matchesKind(r) {
 			rules = append(rules, r)

@@ -94,7 +94,7 @@ func (k *situation) nextRound(progress forestall.RolloutProgress, source *Member
 		return p
 	}
 	env = cmp.Or(env, p.source.Environment)
-	if (progress.Undo || progress.Reverting != "") && progress.Failures == 0 {
+	if (progress.Undo || progress.Reverting != "") && progress.Failures == 0 && !k.in.Status.Worker { // a quarantined worker is being stopped
 		for _, m := range k.quarantined {
 			runs := m.Health == forestall.Healthy && k.agentAvailable(m) && m.Seen.Running == "yes" && k.holdOnNode(m.Environment, m.Node) == nil
 			if runs && m.Version() == progress.Target() && m.Environment == env && (p.dest == nil || m.PhaseSince.After(p.dest.PhaseSince)) {

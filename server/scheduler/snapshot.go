@@ -65,6 +65,8 @@ type Status struct {
 
 	Revision int                `json:"revision,omitempty"` // process configuration for new instances
 	Pending  *forestall.Version `json:"pending,omitempty"`  // applied, but not rolled out yet
+
+	Worker bool `json:"worker,omitempty"` // see forestall.GroupSpec.IsWorker
 }
 
 // RunningOperation describes the group's operation that has not ended yet.
@@ -295,7 +297,7 @@ func (c *fleetTotals) groupSnapshot(g forestall.Group, more ...forestall.Environ
 	if g.Spec.Process != nil {
 		in.Status.Artifact, in.Status.Revision, in.Status.Pending = g.Spec.Process.Artifact, g.Revisions.Stable, pendingVersion(c.state, g)
 	}
-	in.Status.FreshStart = fsm.FreshStart(g.Spec)
+	in.Status.FreshStart, in.Status.Worker = fsm.FreshStart(g.Spec), g.Spec.IsWorker()
 	if g.Recovery != nil {
 		in.Status.Recovery = g.Recovery.Cause
 	}

@@ -160,7 +160,7 @@ func (k *situation) moveToward(env forestall.EnvironmentID, related forestall.Gr
 		return p
 	}
 	there := func(m *Member) bool { return m.Environment == env }
-	named, tier := env == k.in.Spec.Home, forestall.Hot
+	named, tier := env == k.in.Spec.Home, k.defaultTier()
 	for _, r := range k.in.Spec.Standbys {
 		if r.Environment == env {
 			named, tier = true, r.Tier

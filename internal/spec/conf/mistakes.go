@@ -15,8 +15,10 @@ import (
 func LikelyMistakes(spec, stored forestall.GroupSpec, nodes []forestall.Node) forestall.FieldErrors {
 	var found, accepted mistakes
 	found.checkAmounts(spec)
+	found.checkWorker(spec)
 	found.checkNodeNames(spec, nodes)
 	accepted.checkAmounts(stored)
+	accepted.checkWorker(stored)
 	accepted.checkNodeNames(stored, nodes)
 	identity := func(e *forestall.FieldError) string { return listIndex.ReplaceAllString(e.Field, "") + "=" + e.Value }
 	known := map[string]bool{}
@@ -76,6 +78,21 @@ func (m *mistakes) checkAmounts(s forestall.GroupSpec) {
 	}
 	if p := s.Process; p != nil && p.Limits.Disk > 0 && p.Limits.Disk < 64<<10 {
 		m.add("process.limits.disk", int64(p.Limits.Disk), suggestSize(int64(p.Limits.Disk)))
+	}
+}
+
+// checkWorker rejects the settings that a service without a port cannot honor.
+func (m *mistakes) checkWorker(s forestall.GroupSpec) {
+	if !s.IsWorker() {
+		return
+	}
+	for i, r := range s.Standbys {
+		switch field := fmt.Sprintf("standbys[%d].tier", i); {
+		case r.Tier == forestall.Warm:
+			m.add(field, r.Tier, "use cold; a worker without a port would take jobs and then be frozen with them")
+		case r.Tier == forestall.Hot && s.WriterPolicy != forestall.Multi:
+			m.add(field, r.Tier, "use cold or set writer_policy: multi; a worker without a port takes jobs whenever it runs")
+		}
 	}
 }
 

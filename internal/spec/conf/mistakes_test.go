@@ -75,3 +75,12 @@ func TestStoredMistakesDoNotBlockOtherChanges(t *testing.T) {
 		t.Errorf("changed value: got %q, want one error", got)
 	}
 }
+
+func TestSingleWriterWorkerNeedsColdStandbys(t *testing.T) {
+	for tier, want := range map[forestall.Tier]int{"": 0, forestall.Cold: 0, forestall.Warm: 1, forestall.Hot: 1} {
+		spec := forestall.GroupSpec{Kind: forestall.Service, Process: &forestall.ProcessSpec{}, Standbys: []forestall.StandbyRule{{Tier: tier}}}
+		if got := LikelyMistakes(spec, forestall.GroupSpec{}, nil); len(got) != want {
+			t.Errorf("tier %q: %v", tier, got)
+		}
+	}
+}

@@ -168,11 +168,15 @@ func Redact[T any](spec T) T { return edit(spec, redactField) }
 // ForProbing returns spec for a node that only probes the group. Secrets that probes do not
 // use are redacted.
 func ForProbing(spec forestall.GroupSpec) forestall.GroupSpec {
-	return edit(spec, func(path string, tag reflect.StructTag, v reflect.Value) {
+	out := edit(spec, func(path string, tag reflect.StructTag, v reflect.Value) {
 		if !UsedByProbes(path) {
 			redactField(path, tag, v)
 		}
 	})
+	if out.IsWorker() && !spec.IsWorker() { // only redacted values named the port
+		out.Process.Command = append(out.Process.Command, "${port}")
+	}
+	return out
 }
 
 var (

@@ -43,3 +43,10 @@ func TestForProbingRedactsFieldsUnusedByProbes(t *testing.T) {
 		t.Errorf("the original's %s was changed", field)
 	}
 }
+
+func TestForProbingKeepsTheDefaultProbe(t *testing.T) {
+	spec := forestall.GroupSpec{Kind: forestall.Service, Process: &forestall.ProcessSpec{Command: []string{"shop", "${address}"}}}
+	if got := ForProbing(spec).EffectiveProbes(); len(got) != 1 {
+		t.Errorf("got %+v", got)
+	}
+}

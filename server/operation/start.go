@@ -1,0 +1,72 @@
+package operation
+
+import (
+	"strings"
+	"time"
+
+	"github.com/forestall/forestall"
+)
+
+// startMargin lets a driver report that start_timeout has passed before its task times out.
+const startMargin = 30 * time.Second
+
+// allowStart extends the usual limit of a task or step that starts an instance, so that it
+// covers the group's start timeout.
+func allowStart(spec forestall.GroupSpec, usual time.Duration) time.Duration {
+	if limit := spec.StartLimit(); limit > 0 {
+		return max(usual, limit+startMargin)
+	}
+	return usual
+}
+
+// startLimit returns the time limit of a task that may start a resource.
+func (r run) startLimit(usual time.Duration) time.Duration { return allowStart(r.spec, usual) }
+
+// activationLimit returns the time limit for activating the destination. A hot or warm process has
+// already started, so a failover does not wait for the start timeout if it hangs.
+func (r run) activationLimit() time.Duration {
+	switch {
+	case r.spec.Process == nil, r.dst.ID == r.src.ID:
+		return r.startLimit(activateWithin)
+	case r.dst.Tier == forestall.Cold:
+		return r.startLimit(provisionWithin)
+	}
+	return activateWithin
+}
+
+// reconfigureLimit returns the time limit for restarting one member. The agent reserves a third
+// of it for a start with the previous configuration.
+func reconfigureLimit(spec forestall.GroupSpec) time.Duration {
+	return reconfigureWithin + 3*spec.StartTimeout.D()
+}
+
+// startTime returns how long a step may wait for an instance to start, in addition to its own limit.
+func startTime(spec forestall.GroupSpec, step string) time.Duration {
+	switch verb, _, _ := strings.Cut(step, "-"); verb {
+	case "activate", "restart":
+		return spec.StartLimit()
+	case "rejoin", "drill", "undo": // their limits allow for the default
+		return spec.StartTimeout.D()
+	}
+	return 0
+}
+
+// onlyPortChecked reports whether an open port is the only sign that an instance has started.
+// A prefork server opens its port before it loads the application, and exits if that fails.
+func (r run) onlyPortChecked() bool {
+	return r.spec.StartLimit() > 0 && len(r.spec.Probes) == 0 && !r.spec.IsWorker() && (r.spec.Process == nil || r.spec.Process.Ready == nil)
+}
+
+// watchNewProcess rolls back if the provisioned process exits. Without probes, it waits stableFor
+// for that, unless a failover needs the process.
+func (r run) watchNewProcess() (s Step, pending bool) {
+	seen := r.v.Seen[r.dst.ID]
+	switch age := seen.At.Sub(r.op.StepSince); {
+	case r.spec.Process == nil || r.dst.Tier != forestall.Hot || r.isRejoin() || !r.onlyPortChecked():
+	case seen.Running == "no" && age > 0:
+		return r.abort("%s exited after its start: %s", r.dst.ID, seen.Why), true
+	case age < stableFor && r.waited() < stableFor+freshFor && !r.groupDown():
+		return wait("checking that %s keeps running, because the group has no probes", r.dst.ID), true
+	}
+	return Step{}, false
+}
