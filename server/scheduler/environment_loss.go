@@ -150,7 +150,7 @@ func (s Survey) lossOfActive(k *situation, g forestall.Group, l loss) GroupLoss 
 	switch {
 	case o.State == forestall.Protected && s.awaitsConfirmation(g):
 		o.Protection = withoutLeaseProof(forestall.Decision{Autonomy: forestall.Auto})
-	case o.State == forestall.Unprotected && len(after.standby) == 0 && after.stateless() && !after.fixedMembers():
+	case o.State == forestall.Unprotected && len(after.standby) == 0 && !g.Spec.Capabilities().HoldsData && !after.singleVM() && !after.fixedMembers():
 		o = s.replacementAfter(k, after, l, missed)
 	}
 	if o.State == forestall.Unprotected {
@@ -200,13 +200,13 @@ func (k *situation) withData(r GroupLoss, standby *Member) GroupLoss {
 	return r
 }
 
-// replacementAfter returns the outcome for a stateless service that has no standby after l.
+// replacementAfter returns the outcome for a service that has no standby after l.
 // missed is the failure detector's objection, if any.
 func (s Survey) replacementAfter(before, after *situation, l loss, missed forestall.Protection) outcome {
 	at := s.displaced(l).placed[before.in.Spec.ID]
 	d := after.choose()
 	if at == nil && (d.Environment == l.env || d.Environment == "" || d.Node == "" && after.demand.Slots == 0) {
-		return outcome{Protection: unprotected("destination-capacity", fmt.Sprintf("the group has no standby outside %s, and no replacement could start elsewhere", l),
+		return outcome{Protection: unprotected("environment", fmt.Sprintf("the group has no standby outside %s, and no replacement could start elsewhere", l),
 			"add a standby rule for another environment that has free capacity")}
 	}
 	o := outcome{Protection: forestall.Protection{State: forestall.Protected}, lost: l, target: TakeoverTarget{Node: d.Node}, env: d.Environment, placed: true}
@@ -227,6 +227,12 @@ func (s Survey) replacementAfter(before, after *situation, l loss, missed forest
 		o.Protection = forestall.Protection{
 			State: forestall.ProtectedManually, Guard: guardAutonomy, Remedy: "set policy.autonomy: auto for automatic failover",
 			Reason: fmt.Sprintf("a replacement needs an operator, because autonomy is %s", autonomy),
+		}
+	case before.in.Spec.Leased() && after.powerFence(after.source) == "" &&
+		(after.source.Fenceable == "" || s.c.state.CheckStopsWithoutGrants(after.source.Resource, "") != nil):
+		o.Protection = forestall.Protection{
+			State: forestall.ProtectedManually, Remedy: "keep a standby in another environment, or configure power fencing",
+			Reason: fmt.Sprintf("a replacement needs an operator's confirmation that %s is powered off", after.source.Node),
 		}
 	case needsApprovalAfter(before.in, l) != "":
 		o.Protection = awaitsApproval("a replacement", l.env, l)

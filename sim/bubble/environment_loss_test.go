@@ -93,13 +93,15 @@ func (r *rehearsal) failOverByOperator() {
 func TestLossPlanMatchesLossOfEnvironment(t *testing.T) {
 	homebound, elsewhere, advised := movableService("homebound", false), inWest(movableService("elsewhere", false)), movableService("advised", false)
 	homebound.Standbys, advised.Policy.Autonomy = nil, forestall.Recommend
+	single, fenced := movableService("single", false), movableService("fenced", false)
+	single.WriterPolicy, fenced.WriterPolicy, fenced.Policy.OnControlLoss = forestall.Single, forestall.Single, forestall.Fence
 	specs := []forestall.GroupSpec{
 		movableDatabase("db", 1), movableDatabase("async", 0), movableService("hot", true), movableService("cold", false), movableVM("vm"),
-		homebound, elsewhere, advised, inWest(movableDatabase("remote", 1)), movableService("app", true, "async"),
+		homebound, elsewhere, advised, single, fenced, inWest(movableDatabase("remote", 1)), movableService("app", true, "async"),
 	}
 	rehearse(t, false, specs, func(t *testing.T, r *rehearsal) {
 		plan := r.planLoss("unknown", map[string]string{
-			"db": "fails_over none", "hot": "fails_over", "cold": "fails_over", "remote": "degraded", "elsewhere": "unaffected",
+			"db": "fails_over none", "hot": "fails_over", "cold": "fails_over", "remote": "degraded", "elsewhere": "unaffected", "single": "needs_operator", "fenced": "fails_over",
 			"async": "needs_operator possible", "app": "needs_operator", "vm": "needs_operator", "advised": "needs_operator", "homebound": "down",
 		})
 		if _, err := Try(r.Cluster, r.API.Fleet.PlanEnvironmentLoss, &pb.PlanEnvironmentLossRequest{Environment: "eats"}); !errors.Is(err, forestall.ErrUnknown) {

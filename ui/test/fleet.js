@@ -23,17 +23,19 @@ export async function browseFleet({ cluster, page, url, button, field, panel, se
   for (const environment of ["west", "east"]) {
     await field("Lost environment").selectOption(environment);
     await until("the same plan in the API, CLI and UI", async () => {
-      const { reason } = (await get(`/v1/environments/${environment}/loss`)).groups.find((g) => g.group === "shop");
-      const shown = [
+      const { reason, outcome } = (await get(`/v1/environments/${environment}/loss`)).groups.find(
+        (g) => g.group === "shop",
+      );
+      const [shown, printed] = [
         await panel(`What happens if ${environment} is lost?`).innerText(),
         await cluster.cli("environment", "plan-loss", environment),
       ];
-      return shown.every((text) => text.includes(reason));
+      return shown.includes(reason) && printed.includes(reason) === (outcome !== "unaffected");
     });
   }
   await inspect("environments");
 
-  const spare = nodes.find((n) => !n.used_slots).id;
+  const spare = (nodes.find((n) => !n.used_slots) ?? nodes.find((n) => n.id !== active.node)).id;
   await page.goto(url(`/ui/nodes/${spare}`));
   await act("Drain");
   await link(spare, page.getByRole("main")).click();

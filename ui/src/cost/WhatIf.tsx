@@ -80,6 +80,7 @@ function Result({ plan, proposes }: { plan: Message<"PlanCostResponse">; propose
         <Curve points={curve} marks={marks} />
         <DataTable
           name="Cost of each target"
+          filter={false}
           rows={[...marks, ...curve.map((p) => ({ ...p, name: availability(p.target_availability) }))]}
           rowKey={(p) => p.name}
           empty=""

@@ -1,6 +1,7 @@
 import { Group, NativeSelect, Text } from "@mantine/core";
 import { useQuery } from "@tanstack/react-query";
-import { api, call } from "../api/client";
+import { ProtectionFix } from "../actions/fixes";
+import { api, call, type Message } from "../api/client";
 import { GroupLink, Hint, Loaded, NodeLink, Notice, Panel, Status, Time, useParam } from "../components/basics";
 import { DataTable } from "../components/DataTable";
 import { label } from "../format";
@@ -57,7 +58,7 @@ export function LossPlan({ environments }: { environments: string[] }) {
                 {warning}
               </Notice>
             ))}
-            <DataTable
+            <DataTable<Message<"GroupLoss">>
               name="Outcome by group"
               rows={groups}
               rowKey={(g) => g.group}
@@ -71,11 +72,12 @@ export function LossPlan({ environments }: { environments: string[] }) {
                       {g.to_node ? <NodeLink id={g.to_node} /> : "A new host"} in {g.to_environment}
                     </span>
                   ),
-                "Data loss": (g) => label(g.data_loss),
+                ...(groups.some((g) => g.data_loss) && { "Data loss": (g) => label(g.data_loss) }),
                 Why: (g) => (
                   <>
                     {g.reason}
                     {g.remedy && <Hint>Remedy: {g.remedy}</Hint>}
+                    <ProtectionFix group={g.group} level={g} />
                   </>
                 ),
               }}
