@@ -38,6 +38,8 @@ type Observed struct {
 	Unreplayed bool `json:"unreplayed,omitempty"`
 	// DataSize is the number of bytes that a standby would copy from this primary. It is 0 if unknown.
 	DataSize int64 `json:"data_size,omitempty"`
+	// DataEmpty is true if the data directory of a process is known to be empty.
+	DataEmpty bool `json:"data_empty,omitempty"`
 }
 
 // ConfigState reports how a running resource differs from its group spec. The

@@ -6074,16 +6074,17 @@ type Observed struct {
 	ReadyWhy      string                 `protobuf:"bytes,7,opt,name=ready_why,json=readyWhy,proto3" json:"ready_why,omitempty"`
 	Version       string                 `protobuf:"bytes,8,opt,name=version,proto3" json:"version,omitempty"`
 	At            *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=at,proto3" json:"at,omitempty"`
-	Data          *DataState             `protobuf:"bytes,10,opt,name=data,proto3" json:"data,omitempty"`                           // replication state, if the resource holds data
-	Glass         *BrokenGlass           `protobuf:"bytes,11,opt,name=glass,proto3" json:"glass,omitempty"`                         // set after a break-glass promotion
-	Commits       bool                   `protobuf:"varint,12,opt,name=commits,proto3" json:"commits,omitempty"`                    // the agent committed a write during this status check
-	Cpu           float64                `protobuf:"fixed64,40,opt,name=cpu,proto3" json:"cpu,omitempty"`                           // cores in use
-	Cpus          float64                `protobuf:"fixed64,41,opt,name=cpus,proto3" json:"cpus,omitempty"`                         // cores available; 0 if unknown
-	Config        *ConfigState           `protobuf:"bytes,90,opt,name=config,proto3" json:"config,omitempty"`                       // How the running resource differs from its group spec.
-	Vm            *VMInfo                `protobuf:"bytes,180,opt,name=vm,proto3" json:"vm,omitempty"`                              // set if it differs from that of the resource
-	Paused        string                 `protobuf:"bytes,181,opt,name=paused,proto3" json:"paused,omitempty"`                      // why a VM is paused: io-error or request; empty if it is not
-	Unreplayed    bool                   `protobuf:"varint,182,opt,name=unreplayed,proto3" json:"unreplayed,omitempty"`             // a standby may have more log on disk than it reports
-	DataSize      int64                  `protobuf:"varint,250,opt,name=data_size,json=dataSize,proto3" json:"data_size,omitempty"` // bytes that a standby would copy from this primary; 0 if unknown
+	Data          *DataState             `protobuf:"bytes,10,opt,name=data,proto3" json:"data,omitempty"`                              // replication state, if the resource holds data
+	Glass         *BrokenGlass           `protobuf:"bytes,11,opt,name=glass,proto3" json:"glass,omitempty"`                            // set after a break-glass promotion
+	Commits       bool                   `protobuf:"varint,12,opt,name=commits,proto3" json:"commits,omitempty"`                       // the agent committed a write during this status check
+	Cpu           float64                `protobuf:"fixed64,40,opt,name=cpu,proto3" json:"cpu,omitempty"`                              // cores in use
+	Cpus          float64                `protobuf:"fixed64,41,opt,name=cpus,proto3" json:"cpus,omitempty"`                            // cores available; 0 if unknown
+	Config        *ConfigState           `protobuf:"bytes,90,opt,name=config,proto3" json:"config,omitempty"`                          // How the running resource differs from its group spec.
+	Vm            *VMInfo                `protobuf:"bytes,180,opt,name=vm,proto3" json:"vm,omitempty"`                                 // set if it differs from that of the resource
+	Paused        string                 `protobuf:"bytes,181,opt,name=paused,proto3" json:"paused,omitempty"`                         // why a VM is paused: io-error or request; empty if it is not
+	Unreplayed    bool                   `protobuf:"varint,182,opt,name=unreplayed,proto3" json:"unreplayed,omitempty"`                // a standby may have more log on disk than it reports
+	DataSize      int64                  `protobuf:"varint,250,opt,name=data_size,json=dataSize,proto3" json:"data_size,omitempty"`    // bytes that a standby would copy from this primary; 0 if unknown
+	DataEmpty     bool                   `protobuf:"varint,410,opt,name=data_empty,json=dataEmpty,proto3" json:"data_empty,omitempty"` // the data directory of a process is known to be empty
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6249,6 +6250,13 @@ func (x *Observed) GetDataSize() int64 {
 		return x.DataSize
 	}
 	return 0
+}
+
+func (x *Observed) GetDataEmpty() bool {
+	if x != nil {
+		return x.DataEmpty
+	}
+	return false
 }
 
 // BrokenGlass records a break-glass promotion, which an operator made without servers.
@@ -10258,7 +10266,8 @@ type SpecChange struct {
 	From  string                 `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"`   // Previous value. Empty if the field was not set.
 	To    string                 `protobuf:"bytes,3,opt,name=to,proto3" json:"to,omitempty"`       // New value. Empty if the field was removed.
 	// How the change takes effect: live (immediately), reload (agents reload the running
-	// resources and report what needs a restart), restart, or replace (applies to new resources).
+	// resources and report what needs a restart), restart, rollout (the instances are replaced), or
+	// replace (applies to new resources).
 	Effect        string `protobuf:"bytes,4,opt,name=effect,proto3" json:"effect,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -12033,7 +12042,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x06signal\x18\x01 \x01(\tR\x06signal\x12\x18\n" +
 	"\apercent\x18\x02 \x01(\x01R\apercent\x12\x14\n" +
 	"\x05cause\x18\x03 \x01(\tR\x05cause\x12\x16\n" +
-	"\x06reason\x18\x04 \x01(\tR\x06reason\"\xcd\x04\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\"\xed\x04\n" +
 	"\bObserved\x12\x1a\n" +
 	"\bresource\x18\x01 \x01(\tR\bresource\x12\x18\n" +
 	"\arunning\x18\x02 \x01(\tR\arunning\x12\x12\n" +
@@ -12056,7 +12065,9 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\n" +
 	"unreplayed\x18\xb6\x01 \x01(\bR\n" +
 	"unreplayed\x12\x1c\n" +
-	"\tdata_size\x18\xfa\x01 \x01(\x03R\bdataSize\"\xa3\x01\n" +
+	"\tdata_size\x18\xfa\x01 \x01(\x03R\bdataSize\x12\x1e\n" +
+	"\n" +
+	"data_empty\x18\x9a\x03 \x01(\bR\tdataEmpty\"\xa3\x01\n" +
 	"\vBrokenGlass\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
 	"\bresource\x18\x02 \x01(\tR\bresource\x12\x14\n" +

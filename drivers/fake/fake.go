@@ -216,6 +216,7 @@ func (d *Driver) Monitor(_ context.Context, ref drivers.Ref) (forestall.Observed
 	defer d.mu.Unlock()
 	r := d.get(ref.Resource)
 	o := forestall.Observed{Resource: ref.Resource, Running: "no", Address: r.address, Epoch: r.epoch, At: time.Now().UTC(), ReadyWhy: "not running"}
+	o.DataEmpty = ref.Spec.Process != nil
 	if r.pid != 0 {
 		o.Running, o.PIDs, o.ReadyWhy = "yes", 1, d.unready[ref.Resource]
 		o.Ready = o.ReadyWhy == ""

@@ -361,6 +361,7 @@ func (d nodeDriver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Obs
 	defer d.mu.Unlock()
 	t := &task{nodeDriver: d, instance: d.find(ref), ref: ref}
 	o := forestall.Observed{Resource: ref.Resource, Running: "no", ReadyWhy: "not running"}
+	o.DataEmpty = ref.Spec.Process != nil && ref.Spec.Process.DataSubdir == ""
 	if t.instance == nil {
 		return o, nil
 	}

@@ -417,6 +417,7 @@ func (d *Driver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Observ
 		return o, ref.Wrap("monitor", err)
 	}
 	o.PIDs, o.Running = len(pids), "yes"
+	o.DataEmpty = isEmptyDir(owned.PlaceOf(ref.Dir).Data())
 	if ref.Spec.WriterPolicy == forestall.Single {
 		o.Data = &forestall.DataState{}
 		if err := d.checkFenceable(ref, r); err != nil {

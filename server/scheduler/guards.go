@@ -116,7 +116,7 @@ func (k *situation) guardsOf(p proposal) []check {
 			all = append(all, storm)
 		}
 	case forestall.Rollout:
-		all = []check{operation, freshness, retry, hold, storm}
+		all = []check{operation, freshness, keepsLocalData, retry, hold, storm}
 		for _, g := range p.place.checks {
 			all = append(all, func(*situation, proposal) forestall.Guard { return g })
 		}

@@ -61,10 +61,10 @@ func NextRound(s fsm.State, v View, op forestall.Operation, now time.Time) (roun
 	return fsm.SteerRollout{ID: op.ID, Source: p.source.ID, Destination: k.in.Status.NextID, Node: p.place.node}, ""
 }
 
-// CanReplaceAll reports whether g has no surplus instances, and room to replace each of the others.
+// CanReplaceAll reports whether g has no surplus instances and no local data, and room to replace each instance.
 func CanReplaceAll(s fsm.State, v View, g forestall.Group, now time.Time) bool {
 	k := newSituation(NewRequestSnapshot(s, v, g, now, Request{Kind: forestall.Rollout}))
-	return len(k.active) > 0 && len(k.active) <= k.in.Spec.Instances && !slices.ContainsFunc(k.active, func(m *Member) bool {
+	return len(k.active) > 0 && len(k.active) <= k.in.Spec.Instances && k.withLocalData() == nil && !slices.ContainsFunc(k.active, func(m *Member) bool {
 		return k.placeSuccessor(forestall.RolloutProgress{To: fsm.RestartVersion(g)}, m, m.Environment).vetoed()
 	})
 }

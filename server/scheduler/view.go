@@ -148,6 +148,8 @@ type Observation struct {
 	StoppedByShutdown bool `json:"stopped_by_shutdown,omitempty"`
 	// DataSize is the number of bytes that a standby would copy from it, or 0 if unknown.
 	DataSize int64 `json:"data_size,omitempty"`
+	// DataEmpty is forestall.Observed.DataEmpty.
+	DataEmpty bool `json:"data_empty,omitempty"`
 	// Unfenceable is the last reason that its agent gave why lease expiry would not stop it.
 	Unfenceable string `json:"unfenceable,omitempty"`
 	// Mismatch is forestall.DataState.Mismatch.

@@ -325,7 +325,15 @@ func TestRestartReplacesInstancesAndStandbys(t *testing.T) {
 }
 
 func TestRestartWithoutAFreeSlotAppliesTheSpecInPlace(t *testing.T) {
-	withRolloutLab(t, layout{slotsOf: map[string]int{"east-1": 1, "east-2": 1, "east-3": 1}}, nil, func(t *testing.T, l *rolloutLab) {
+	testRestartInPlace(t, layout{slotsOf: map[string]int{"east-1": 1, "east-2": 1, "east-3": 1}}, nil)
+}
+
+func TestServiceWithLocalFilesRestartsInPlace(t *testing.T) {
+	testRestartInPlace(t, layout{}, func(s *forestall.GroupSpec) { s.Process.DataSubdir = "db" })
+}
+
+func testRestartInPlace(t *testing.T, hosts layout, edit func(*forestall.GroupSpec)) {
+	withRolloutLab(t, hosts, edit, func(t *testing.T, l *rolloutLab) {
 		l.setFlag("--good")
 		l.wantNoChange(5 * time.Second)
 		if d := Call(l.Cluster, l.API.GetGroup, &pb.GetGroupRequest{Id: "shop"}).GetDecision(); !strings.Contains(d.GetReason(), "forestall group restart shop") {

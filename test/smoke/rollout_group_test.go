@@ -3,13 +3,16 @@
 package smoke
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/host/local"
 	"github.com/forestall/forestall/internal/localcluster"
 )
 
@@ -77,5 +80,16 @@ func TestGroupRollout(t *testing.T) {
 	got := finish()
 	if t.Logf("%d of %d requests failed", got.Failed, got.Sent); got.Failed > 0 || got.OK == 0 {
 		t.Error(got.Error)
+	}
+
+	dirs, _ := filepath.Glob(filepath.Join(c.Dir, "e?/resources/*/data"))
+	for _, data := range dirs {
+		_ = os.WriteFile(filepath.Join(data, "app.db"), nil, 0o600) // an old instance may just have been removed
+	}
+	if err := local.Until(t.Context(), 20*time.Second, "a restart in place for instances with files", func(context.Context) (bool, error) {
+		out, err := c.Command("forestall", "group", "restart", "shop", "--dry-run").CombinedOutput()
+		return strings.Contains(string(out), "restart every resource"), err
+	}); err != nil {
+		t.Error(err)
 	}
 }

@@ -1,9 +1,7 @@
 package bulkmove
 
 import (
-	"maps"
 	"slices"
-	"strings"
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/server/fsm"
@@ -58,7 +56,7 @@ func (p *planner) rollBackSuspended(op forestall.Operation) []fsm.Command {
 // removeReplaced returns the step that stops and removes a stateless instance which the drain has
 // replaced, so that it ends gracefully and frees its slot. It returns done if none can be removed.
 func (p *planner) removeReplaced(g forestall.Group, done Step) Step {
-	if !p.job.Drain || done.State != Moved || !stateless(g.Spec) {
+	if !p.job.Drain || done.State != Moved || !g.Spec.RollsOutChanges() || !fsm.FreshStart(g.Spec) {
 		return done
 	}
 	var replaced []forestall.ResourceID
@@ -74,10 +72,15 @@ func (p *planner) removeReplaced(g forestall.Group, done Step) Step {
 	running, _ := p.State.Operation(g.Operation)
 	for _, id := range replaced {
 		r, exists := p.State.Resource(id)
-		if !exists || !p.View.Nodes[r.Node].Connected && p.Now.Sub(p.View.Since) >= warmUp {
+		empty := p.View.Seen[id].DataEmpty || r.Phase == forestall.Retiring
+		if !exists || (!empty || !p.View.Nodes[r.Node].Connected) && p.Now.Sub(p.View.Since) >= warmUp {
 			continue
 		}
 		step := Step{State: Moving, Method: p.job.Planned, To: done.To, Detail: "removing " + string(id)}
+		if !empty { // its agent may not have reported to this leader yet
+			step.Detail = "checking whether " + string(id) + " has local data"
+			return step
+		}
 		if running.State == forestall.Running && (running.Kind == forestall.Deprovision || running.Kind == forestall.PreProvision) {
 			return step
 		}
@@ -87,13 +90,4 @@ func (p *planner) removeReplaced(g forestall.Group, done Step) Step {
 		}
 	}
 	return done
-}
-
-// stateless reports whether the instances of a group are processes that keep no data.
-func stateless(spec forestall.GroupSpec) bool {
-	if spec.Process == nil || spec.WriterPolicy != forestall.Multi || !fsm.FreshStart(spec) {
-		return false
-	}
-	values := slices.AppendSeq(slices.Clone(spec.Process.Command), maps.Values(spec.Process.Env))
-	return !slices.ContainsFunc(values, func(v string) bool { return strings.Contains(v, "${data}") })
 }

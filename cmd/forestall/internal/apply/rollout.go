@@ -24,5 +24,8 @@ func unfinishedRollout(r *forestallpb.GetGroupResponse) string {
 			return "rollout: " + render.RolloutProgress(o)
 		}
 	}
+	if slices.ContainsFunc(r.GetDecision().GetGuards(), func(g *forestallpb.Guard) bool { return g.GetName() == "source" && !g.GetOk() }) {
+		return "" // the instances have local data, so the change is pending a restart in place
+	}
 	return "the change is not rolled out yet; planner: " + r.GetDecision().GetReason()
 }
