@@ -13,7 +13,7 @@ type StandbyRule struct {
 	// database that also has a permanent standby elsewhere. Required.
 	Environment EnvironmentID `json:"environment"`
 	// Tier is one of hot (running), warm (stopped or frozen, with data) and cold (capacity
-	// reserved). Default: hot, or cold for a worker.
+	// reserved). A worker process defaults to cold instead. Default: hot.
 	Tier Tier `json:"tier,omitempty"`
 	// Size is the name of a host size of the environment's provider. With driver libvirt, it
 	// is a name from libvirt.sizes. Default: the cheapest host size that meets the minimum,
