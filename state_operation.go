@@ -16,8 +16,8 @@ const (
 	Drill        OperationKind = "drill"
 	Rollout      OperationKind = "rollout"
 	Restart      OperationKind = "restart"
-	// RollingRestart restarts the running resources of a group one at a time. Only an
-	// operator starts it.
+	// RollingRestart restarts the running resources of a group one at a time. The planner
+	// starts it only to remove a surplus instance.
 	RollingRestart OperationKind = "rolling-restart"
 )
 

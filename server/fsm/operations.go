@@ -687,6 +687,7 @@ func (t *tx) end(g *forestall.Group, o forestall.Operation, c EndOperation) {
 	t.recordPowerState(o)
 	t.putOperation(o)
 	t.vacate(g, o)
+	t.retireSurplus(*g, o)
 	t.settleRevisions(g, o)
 	if c.Moved {
 		g.CoolDownUntil = t.now.Add(policy(*g).CoolDown.D())

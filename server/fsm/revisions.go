@@ -114,7 +114,7 @@ func (t *tx) reviseInPlace(g forestall.Group, o forestall.Operation) {
 // settleRevisions records the result of o, which has just ended, in the revisions of g.
 func (t *tx) settleRevisions(g *forestall.Group, o forestall.Operation) {
 	v, p := &g.Revisions, o.Progress
-	if v.Issued == 0 || g.Spec.Process == nil || p == nil && o.Kind != forestall.RollingRestart {
+	if v.Issued == 0 || g.Spec.Process == nil || p == nil && o.Kind != forestall.RollingRestart || RemovesInstance(o) {
 		return
 	}
 	members := t.ResourcesOf(o.Group)

@@ -50,3 +50,24 @@ func Restarting(o forestall.Operation) forestall.ResourceID {
 	}
 	return ""
 }
+
+// RemovesInstance reports whether o drains its source and takes it out of service, instead of
+// restarting it. That is the only rolling restart that the planner starts.
+func RemovesInstance(o forestall.Operation) bool {
+	return o.Kind == forestall.RollingRestart && o.RequestedBy == ActorPlanner
+}
+
+// retireSurplus retires the instance that o has taken out of service. A worker is quarantined instead,
+// which gives it process.stop_grace to finish its jobs.
+func (t *tx) retireSurplus(g forestall.Group, o forestall.Operation) {
+	r, _ := t.Resource(o.Source)
+	if !t.Has(GroupRollouts) || !RemovesInstance(o) || o.State != forestall.Succeeded || r.Role != forestall.RoleStandby {
+		return
+	}
+	trigger, phase := TriggerRetire, forestall.Retiring
+	if g.Spec.IsWorker() {
+		trigger, phase = TriggerQuarantine, forestall.Quarantine
+	}
+	r.Role, r.Tier = forestall.RoleNone, ""
+	t.force(r, trigger, r.Health, phase, "the instance is no longer needed")
+}

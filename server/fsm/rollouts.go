@@ -20,11 +20,13 @@ const StepNext = "next"
 // maxRevertFailures is the number of failed rounds after which a rollout stops reverting.
 const maxRevertFailures = 3
 
-// SteerRollout changes a rollout without ending its round. Exactly one of Paused, Evict and Source is set.
+// SteerRollout changes a rollout without ending it. Exactly one of Paused, Repeat, Evict and Source is set.
 type SteerRollout struct {
 	ID forestall.OperationID `json:"id"`
 	// Paused requests or cancels a pause at the next step that can wait.
 	Paused *bool `json:"paused,omitempty"`
+	// Repeat is the current step. Its round is rolled back, and the rollout pauses before repeating it.
+	Repeat string `json:"repeat,omitempty"`
 	// Evict retires a quarantined instance, to free its slot or port.
 	Evict forestall.ResourceID `json:"evict,omitempty"`
 	// Source, Destination and Node begin the next round.
@@ -185,6 +187,9 @@ func (t *tx) steerRollout(c SteerRollout) error {
 	if _, err := t.runningOperation(g, o.ID); err != nil {
 		return err
 	}
+	if c.Repeat != "" {
+		return t.repeatRound(o, c)
+	}
 	if c.Evict == "" {
 		return t.beginRound(g, o, c)
 	}
@@ -193,6 +198,18 @@ func (t *tx) steerRollout(c SteerRollout) error {
 		return refusef("guard destination: %s is not an unclaimed, quarantined instance of %s", c.Evict, o.Group)
 	}
 	t.force(r, TriggerRetire, r.Health, forestall.Retiring, c.Reason)
+	return nil
+}
+
+// repeatRound rolls back the current round of o, but keeps the earlier ones and the rollout's target.
+func (t *tx) repeatRound(o forestall.Operation, c SteerRollout) error {
+	p := *o.Progress
+	if err := t.advanceOperation(AdvanceOperation{ID: o.ID, From: c.Repeat, To: "undo", Message: c.Reason, Undo: true}); err != nil {
+		return err
+	}
+	o, _ = t.Operation(o.ID)
+	p.Paused, o.Progress = true, &p
+	t.putOperation(o)
 	return nil
 }
 

@@ -6,7 +6,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// SuspendsRollout reports whether next may suspend a running rollout in order to repair a failed instance.
+// SuspendsRollout reports whether next may suspend a running rollout in order to repair or move an instance.
 // source and destination belong to the rollout's current round. A round does not wait for an approval,
 // because its new instance would serve unobserved meanwhile.
 func SuspendsRollout(source, destination forestall.ResourceID, next forestall.Operation) bool {
@@ -17,6 +17,8 @@ func SuspendsRollout(source, destination forestall.ResourceID, next forestall.Op
 	switch next.Kind {
 	case forestall.Restart, forestall.Failover, forestall.Deprovision:
 		return !inRound(next.Source)
+	case forestall.Switchover:
+		return source == ""
 	default:
 		return next.Kind == forestall.PreProvision // it only copies from its source
 	}

@@ -20,7 +20,7 @@ import (
 //
 // The writer keeps its lease and epoch, and routers queue its clients. If no other
 // instance is serving, a standby covers for a multi-writer instance. The first failure
-// stops the operation.
+// stops the operation. A surplus instance (fsm.RemovesInstance) has only the step drain.
 
 const (
 	reconfigureWithin = 5 * time.Minute  // to stop, start and, if necessary, roll back one member
@@ -235,6 +235,8 @@ func (r run) drainMember(m forestall.Resource) Step {
 		return r.inFlight(t, res)
 	case r.openConnections(m.ID) > 0 && r.since() < limit:
 		return wait("%d connections to %s are still open", r.openConnections(m.ID), m.ID)
+	case fsm.RemovesInstance(r.op):
+		return do(r.route(withoutEndpoint(r.g.Route, m.ID), r.g.Epoch), r.returnAs(m, m.Role), r.returnAs(m, forestall.RoleStandby), r.end())
 	}
 	return do(r.advance(memberStep("restart", m), "%s is drained%s", m.ID, r.cutByStop(m.ID)))
 }

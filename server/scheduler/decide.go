@@ -200,6 +200,9 @@ func (k *situation) describe(p proposal, d forestall.Decision) string {
 		}
 		return fmt.Sprintf("restart %s in place", cmp.Or(string(d.Source), "the active instance"))
 	case forestall.RollingRestart:
+		if k.in.Asked == nil {
+			return "drain and remove " + string(d.Source)
+		}
 		return "restart " + cmp.Or(string(d.Source), "every resource, one at a time")
 	case forestall.Deprovision:
 		return "remove " + dest

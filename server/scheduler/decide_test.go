@@ -404,6 +404,13 @@ func TestPolicyRuleOrder(t *testing.T) {
 		{"floor", "risk-provision", []func(*Snapshot){always, withoutStandby, func(in *Snapshot) {
 			in.Spec.Standbys = append(in.Spec.Standbys, forestall.StandbyRule{Environment: "west", Tier: forestall.Hot, Count: 1})
 		}}},
+		{"scale-in", "spec-changed", []func(*Snapshot){withoutStandby, quiet, func(in *Snapshot) {
+			in.Status.RollsOut, in.Status.Pending = true, &forestall.Version{Revision: 1}
+			in.Members = append(in.Members, activeMember("shop-2", "east", 0))
+			for _, m := range in.Members {
+				m.Seen.DataEmpty, m.Seen.Ready = true, true
+			}
+		}}},
 		{"spec-changed", "floor", []func(*Snapshot){always, withoutStandby, quiet, func(in *Snapshot) { in.Status.Pending = &forestall.Version{Revision: 1} }}},
 		{"floor", "prediction-off", []func(*Snapshot){always, withoutStandby, off}},
 		{"floor", "standby-failed", []func(*Snapshot){always, withoutStandby, quiet, broken}},

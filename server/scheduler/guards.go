@@ -120,6 +120,8 @@ func (k *situation) guardsOf(p proposal) []check {
 		for _, g := range p.place.checks {
 			all = append(all, func(*situation, proposal) forestall.Guard { return g })
 		}
+	case forestall.RollingRestart:
+		all = []check{operation, freshness, retry, hold, storm}
 	case forestall.StopVM, forestall.StartVM:
 		all = []check{operation, retry, hold}
 	case forestall.PreProvision:

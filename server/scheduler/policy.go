@@ -37,7 +37,9 @@ func policy() []rule {
 		{"go-along", true, func(k *situation) bool { return k.departingGroup() != nil }, (*situation).moveWithUnit},
 		{"rejoin", true, func(k *situation) bool { return k.rejoinCandidate() != nil && !k.moveDue() }, (*situation).rejoin},
 		{"quarantine-in-the-way", true, func(k *situation) bool { return k.slotBlocker() != nil && !k.moveDue() }, (*situation).makeRoom},
+		{"scale-in", true, (*situation).hasSurplusInstance, (*situation).removeInstance},
 		{ClassSpecChanged, true, (*situation).specChanged, (*situation).rollOutSpec},
+		{"free-port", true, (*situation).rolloutNeedsPort, (*situation).removeInstance},
 		{"floor", true, func(k *situation) bool {
 			return k.lacksPermanentStandby() && !k.moveDue() && !k.riskNotFromHost() && !k.awaitsRejoin()
 		}, (*situation).keepFloor},
@@ -110,7 +112,7 @@ func (k *situation) needsInstance() bool {
 	if len(k.in.Members) == 0 {
 		return !k.in.Status.Routed && k.in.Status.MovedAt.IsZero()
 	}
-	return k.missingInstances() > 0 && k.healthyThroughout()
+	return k.missingInstances() > 0 && k.healthyThroughout() && !k.portReserved()
 }
 
 // missingInstances returns how many active instances the home environment lacks. It must use

@@ -129,13 +129,16 @@ func (k *situation) trimQuarantine() proposal {
 
 // slotBlocker returns a failed, quarantined instance of a multi-writer group that occupies a
 // slot in a full environment. Freeing the slot for any group's standby matters more than
-// keeping the instance for investigation.
+// keeping the instance for investigation. The same applies to a disposable instance.
 func (k *situation) slotBlocker() *Member {
 	if k.in.Spec.WriterPolicy != forestall.Multi || k.source == nil || k.source.Health != forestall.Healthy {
 		return nil
 	}
 	for _, m := range k.quarantined {
 		if m.Health == forestall.HealthFailed && m.Claim == "" && k.reporting(m) && k.full(k.environment(m.Environment)) {
+			return m
+		}
+		if k.disposable(m) && k.inTheWay(m) && k.holdOnNode(m.Environment, m.Node) == nil {
 			return m
 		}
 	}
@@ -151,5 +154,8 @@ func (k *situation) full(p *EnvironmentInfo) bool {
 
 func (k *situation) makeRoom() proposal {
 	m := k.slotBlocker()
+	if k.disposable(m) {
+		return proposal{act: true, kind: forestall.Deprovision, dest: m, why: fmt.Sprintf("%s is in quarantine without data, and %s has no room for another instance", m.ID, m.Node)}
+	}
 	return proposal{act: true, kind: forestall.Deprovision, dest: m, why: fmt.Sprintf("%s has failed and is in quarantine, and %s has no free slot", m.ID, m.Environment)}
 }

@@ -167,6 +167,9 @@ func (k *situation) placeSuccessor(progress forestall.RolloutProgress, source *M
 		if !g.OK && k.in.Status.FixedPort {
 			p.checks[i].Lifts += " (with process.port, the node must have no other instance of the group)"
 		}
+		if !g.OK && k.in.Asked != nil && k.in.Spec.Instances > 1 && k.portTakenEverywhere() {
+			p.checks[i].Lifts += ", or lower instances by one for the rollout"
+		}
 		if !g.OK && k.in.Asked == nil && progress.Round == 0 {
 			p.checks[i].Lifts += ", or restart in place with forestall group restart " + string(k.in.Spec.ID)
 		}
@@ -196,7 +199,7 @@ func (k *situation) failedBesideRollout(op *RunningOperation) bool {
 	return op.Suspendable && k.failed() && k.source.Claim == ""
 }
 
-// suspends reports whether the repair p may suspend op.
+// suspends reports whether p may suspend op: as a repair, or on request between two rounds.
 func (k *situation) suspends(op *RunningOperation, p proposal) bool {
 	next := forestall.Operation{Kind: p.kind, State: forestall.Running}
 	if k.autonomy(p) == forestall.Approve {
@@ -208,5 +211,6 @@ func (k *situation) suspends(op *RunningOperation, p proposal) bool {
 	if p.dest != nil {
 		next.Destination = p.dest.ID
 	}
-	return k.failedBesideRollout(op) && fsm.SuspendsRollout(op.Source, op.Destination, next)
+	requested := k.in.Asked != nil && op.Suspendable && op.Source == ""
+	return (requested || k.failedBesideRollout(op)) && fsm.SuspendsRollout(op.Source, op.Destination, next)
 }

@@ -343,6 +343,9 @@ func (k *situation) autonomy(p proposal) forestall.Autonomy {
 	if k.in.Asked != nil {
 		return forestall.Auto
 	}
+	if p.kind == forestall.RollingRestart { // the planner uses it only to apply a spec
+		p.kind = forestall.Rollout
+	}
 	a := k.pol.Autonomy
 	special, ok := k.pol.AutonomyFor[p.kind]
 	switch {

@@ -66,6 +66,9 @@ type Status struct {
 	Revision int                `json:"revision,omitempty"` // process configuration for new instances
 	Pending  *forestall.Version `json:"pending,omitempty"`  // applied, but not rolled out yet
 
+	// RollsOut is true if the planner may replace and remove working instances.
+	RollsOut bool `json:"rolls_out,omitempty"`
+
 	Worker bool `json:"worker,omitempty"` // see forestall.GroupSpec.IsWorker
 }
 
@@ -296,6 +299,8 @@ func (c *fleetTotals) groupSnapshot(g forestall.Group, more ...forestall.Environ
 	}
 	if g.Spec.Process != nil {
 		in.Status.Artifact, in.Status.Revision, in.Status.Pending = g.Spec.Process.Artifact, g.Revisions.Stable, pendingVersion(c.state, g)
+		_, assumed := c.state.Assumed(g.Spec.ID)
+		in.Status.RollsOut = !assumed && c.state.Has(fsm.GroupRollouts) && g.Spec.RollsOutChanges()
 	}
 	in.Status.FreshStart, in.Status.Worker = fsm.FreshStart(g.Spec), g.Spec.IsWorker()
 	if g.Recovery != nil {

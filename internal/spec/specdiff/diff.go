@@ -26,6 +26,8 @@ func Changes(from, to forestall.GroupSpec) []Change {
 		switch {
 		case c.Field == "instances" && (to.Instances > from.Instances || to.Capabilities().FixedMembers):
 			changes[i].Effect = Live
+		case c.Field == "instances" && to.RollsOutChanges() && cmp.Or(to.Policy.AutonomyFor[forestall.Rollout], to.Policy.Autonomy) == forestall.Auto:
+			changes[i].Effect = Reload // pending if the instances have local data
 		case c.Effect == Restart && strings.HasPrefix(c.Field, "process.") && from.RollsOutChanges() && RollsOutAutomatically(to):
 			changes[i].Effect = Rollout
 		case c.Effect == Replace && c.From == "" && strings.HasPrefix(c.Field, "standbys["): // the standby rule is new, so no resource was created from it

@@ -194,6 +194,12 @@ func (p *planner) plan(g forestall.Group) Step {
 		step.Detail = "rolling back " + string(op.ID) + ", which the maintenance has suspended"
 		return step
 	}
+	if busy && p.job.Drain && op.Progress != nil && (source.ID == "" || !p.failed(source)) {
+		if wait, needed := p.awaitRollout(step, op, source); needed {
+			return wait
+		}
+		busy = false
+	}
 	switch {
 	case busy && isMove(op.Kind):
 		step.State, step.Method, step.To, step.Detail = Moving, op.Kind, p.destination(op), progress(op, p.Waiting(op.ID))

@@ -35,7 +35,7 @@ func GroupCommand(env *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use: "apply -f FILE", Short: "Create or update groups and environments from a file",
 		Long: "Validates every YAML document in FILE (- for standard input), then applies environments before groups.\nFor each group it prints the changed fields and how they take effect, the non-default settings, the planner's\nnext step and the protection status. Agents reload what they can; a rollout or forestall group restart applies the rest.\n\n" +
-			"With --wait, the command waits until each group is Active, its route is served and its agents have loaded the\nchanges. It also waits for an automatic rollout, and then lists what is pending a restart. It exits with 1 if the\nconfiguration is rejected or rolled back, and with 5 after --timeout (default 2m).",
+			"With --wait, the command waits until each group is Active, its route is served and its agents have loaded the\nchanges. It also waits for an automatic rollout, and then lists what is pending a restart. It exits with 1 if the\nconfiguration is rejected or rolled back, and with 5 after --timeout (default 2m, or longer if the\ninstances need it: start_timeout plus 30s for each).",
 		Example: "  forestall group apply -f shop.yaml --dry-run\n  forestall group apply -f shop.yaml --wait --timeout 5m",
 	}
 	c.Flags().StringVarP(&file, "filename", "f", "", "YAML file to apply; - for standard input")
@@ -87,7 +87,21 @@ func File(ctx context.Context, env *cli.Env, file string, dry bool, wait time.Du
 	if wait == 0 {
 		return nil
 	}
+	if env.WaitLimit == 0 {
+		wait = max(wait, timeToStart(docs))
+	}
 	return waitUntilServed(ctx, env, c, changed, wait)
+}
+
+// timeToStart returns the time that the slowest group may need to start or replace its instances,
+// which happens one at a time.
+func timeToStart(docs []conf.Document) (longest time.Duration) {
+	for _, d := range docs {
+		if g := d.Group; g != nil {
+			longest = max(longest, time.Duration(max(1, g.Instances))*(g.StartTimeout.D()+30*time.Second))
+		}
+	}
+	return longest
 }
 
 // applyOrder sorts environments before the groups that refer to them.

@@ -3,9 +3,11 @@ package apply
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/spec/conf"
 )
 
 func TestApplyWarnsIfTheRouterLocksOutTLSClients(t *testing.T) {
@@ -29,5 +31,12 @@ func TestApplyWarnsAboutACommandOnOneLine(t *testing.T) {
 		if strings.Contains(out.String(), "warning: process.command") != want {
 			t.Errorf("command [%s] printed %q, want a warning: %t", command, out.String(), want)
 		}
+	}
+}
+
+func TestDefaultWaitCoversTheStartOfEveryInstance(t *testing.T) {
+	slow := &forestall.GroupSpec{Instances: 2, StartTimeout: forestall.Duration(3 * time.Minute)}
+	if got := timeToStart([]conf.Document{{}, {Group: slow}, {Group: &forestall.GroupSpec{}}}); got != 7*time.Minute {
+		t.Errorf("got %s, want 7m", got)
 	}
 }

@@ -14,6 +14,9 @@ func unfinishedRollout(r *forestallpb.GetGroupResponse) string {
 	g := r.GetGroup()
 	policy, latest := g.GetSpec().GetPolicy(), g.GetRevisions().GetLatest()
 	automatic := cmp.Or(policy.GetAutonomyFor()[string(forestall.Rollout)], policy.GetAutonomy()) == string(forestall.Auto)
+	if removesInstance(r) {
+		return "removing an instance; planner: " + r.GetDecision().GetReason()
+	}
 	if !automatic || !slices.ContainsFunc(g.GetResources(), func(m *forestallpb.Resource) bool {
 		return m.GetRole() == string(forestall.RoleServing) && m.GetRevision() != latest
 	}) {
@@ -28,4 +31,12 @@ func unfinishedRollout(r *forestallpb.GetGroupResponse) string {
 		return "" // the instances have local data, so the change is pending a restart in place
 	}
 	return "the change is not rolled out yet; planner: " + r.GetDecision().GetReason()
+}
+
+// removesInstance reports whether the planner is removing an active instance, or is about to.
+func removesInstance(r *forestallpb.GetGroupResponse) bool {
+	const kind = string(forestall.RollingRestart)
+	return r.GetDecision().GetClass() == "scale-in" || slices.ContainsFunc(r.GetOperations(), func(o *forestallpb.Operation) bool {
+		return o.GetKind() == kind && o.GetRequestedBy() == "planner" && o.GetEndedAt() == nil
+	})
 }

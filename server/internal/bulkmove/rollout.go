@@ -1,0 +1,32 @@
+package bulkmove
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/server/fsm"
+)
+
+// awaitRollout returns a drain's step for a group whose rollout op is in the way. A rollout that makes
+// progress is left to finish. One that waits could do so for days, so its round is rolled back, and the
+// drain moves the group between two rounds.
+func (p *planner) awaitRollout(step Step, op forestall.Operation, source forestall.Resource) (next Step, needed bool) {
+	verb, _, _ := strings.Cut(op.Step, "-")
+	waits := verb == "pause" || verb == "window" || verb == "gate"
+	g, _ := p.State.Group(op.Group)
+	added, placed := p.State.Resource(op.Destination)
+	if waits && fsm.BetweenRounds(op) || source.ID == "" && (!placed || !p.job.Leaves(g.Spec, added)) {
+		return step, false
+	}
+	step.Method, step.Detail = p.job.Planned, "waiting for "+progress(op, p.Waiting(op.ID))
+	if !waits {
+		return step, true
+	}
+	repeat := fsm.SteerRollout{ID: op.ID, Repeat: op.Step, Reason: "interrupted by the " + p.job.Reason}
+	if _, err := p.try(p.job.By, repeat); err == nil {
+		step.Commands = []fsm.Command{repeat}
+		step.Detail = fmt.Sprintf("removing %s; afterwards, continue with forestall rollout promote %s", op.Destination, op.Group)
+	}
+	return step, true
+}
