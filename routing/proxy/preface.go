@@ -38,7 +38,7 @@ var errNoData = errors.New("the client sent no data")
 func readPreface(ctx context.Context, c net.Conn, sites *siteTable) (p preface, err error) {
 	p.peer = proxyproto.Between(c.RemoteAddr(), c.LocalAddr())
 	trusted := sites.anyTrusts(p.peer.Source.Addr())
-	needsName := sites.usesNames() && sites.all[0].listen.Protocol != forestall.ProtocolHTTP
+	needsName := sites.needsName() && sites.all[0].listen.Protocol != forestall.ProtocolHTTP
 	if !trusted && !needsName {
 		return p, nil
 	}

@@ -1,10 +1,12 @@
 package proxy
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
 	"net/http"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -156,6 +158,9 @@ func (rt *route) put(r forestall.Route, now time.Time) {
 		}
 	}
 	rt.abandonReplaced(r)
+	sameShares := slices.EqualFunc(r.Endpoints, rt.now.Endpoints, func(a, b forestall.Endpoint) bool {
+		return a.Resource == b.Resource && a.Address == b.Address && a.Weight == b.Weight && a.Draining == b.Draining
+	})
 	rt.now, rt.again, rt.portCurrent = r, time.Time{}, false
 	rt.endpoints, rt.balance.Ends = make([]*endpoint, len(r.Endpoints)), make([]balance.Endpoint, len(r.Endpoints))
 	for i, e := range r.Endpoints {
@@ -183,7 +188,11 @@ func (rt *route) put(r forestall.Route, now time.Time) {
 		if s.Weight > 0 && weight == 0 {
 			ep.ended = now
 		}
-		s.Reset(weight)
+		if sameShares && s.Weight == weight { // restarting the round robin would favor the first endpoint
+			s.Near = 0
+		} else {
+			s.Reset(weight)
+		}
 		if !ep.DrainBy.Equal(e.DrainBy) {
 			ep.cut = 0
 		}
@@ -233,10 +242,11 @@ func (rt *route) address() string {
 
 func (rt *route) status() forestall.RouterStatus {
 	rt.weigh()
+	tlsErr := rt.tlsFileError()
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
 	s := forestall.RouterStatus{Group: rt.now.Group, Version: rt.now.Version, Waiting: int(rt.waiting.Load()), Asked: rt.requests.Load()}
-	if err := rt.listenError(); err != nil {
+	if err := cmp.Or(rt.listenError(), tlsErr); err != nil {
 		s.Error = err.Error()
 	}
 	for i, e := range rt.endpoints {

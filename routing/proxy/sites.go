@@ -56,6 +56,12 @@ func (t *siteTable) hostsOf(rt *route) []string {
 
 func (t *siteTable) usesNames() bool { return len(t.byName) > 0 }
 
+// needsName reports whether the result of find depends on the name.
+func (t *siteTable) needsName() bool {
+	_, catchAll := t.byName["*"]
+	return t.usesNames() && (len(t.all) > 1 || !catchAll)
+}
+
 // anyTrusts reports whether peer is a trusted proxy of at least one site.
 func (t *siteTable) anyTrusts(peer netip.Addr) bool { return t.proxies.Trusts(peer) }
 

@@ -218,3 +218,52 @@ func TestServerNameSelectsGroupAndCertificate(t *testing.T) {
 		}
 	}
 }
+
+func TestSoleCatchAllSiteDoesNotWaitForClientData(t *testing.T) {
+	const banner = "220 ready\r\n"
+	backend := httptest.NewUnstartedServer(nil)
+	backend.Config.ConnState = func(c net.Conn, _ http.ConnState) { io.WriteString(c, banner) }
+	backend.Start()
+	t.Cleanup(backend.Close)
+	for header, proxies := range map[string][]string{"": nil, "PROXY TCP4 192.0.2.1 192.0.2.2 1000 25\r\n": {"127.0.0.1"}} {
+		r := routeOf(1, 0, end("a", backend.Listener.Addr().String(), 100))
+		r.Listen.Hosts, r.Listen.TrustedProxies = []string{"mail.test", "*"}, proxies
+		c, _ := dialRouter(t, apply(t, run(t, Config{}), r))
+		io.WriteString(c, header)
+		if got, err := bufio.NewReader(c).ReadString('\n'); got != banner {
+			t.Fatalf("after %q: got %q, %v", header, got, err)
+		}
+		c.Close()
+	}
+}
+
+func TestUnusableTLSFileIsReportedUntilItIsCorrected(t *testing.T) {
+	for _, field := range []string{"listen.cert_file", "listen.backend_ca_file"} {
+		p, r, file := run(t, Config{}), siteRoute(t, "shop", closedPort(t)), filepath.Join(t.TempDir(), "missing.pem")
+		if field == "listen.cert_file" {
+			r.Listen.TLS, r.Listen.CertFile, r.Listen.KeyFile = forestall.TLSTerminate, file, file
+		} else {
+			r.Listen.BackendTLS, r.Listen.BackendCAFile = forestall.BackendTLSVerifyFull, file
+		}
+		apply(t, p, r)
+		until(t, func() bool { return strings.Contains(p.Status()[0].Error, field) })
+		noError(t, os.Rename(selfSigned(t, "shop.test", x509.NewCertPool()), file))
+		until(t, func() bool { return p.Status()[0].Error == "" })
+	}
+}
+
+func TestRoundRobinContinuesAcrossListenChanges(t *testing.T) {
+	p, r := run(t, Config{}), siteRoute(t, "a", closedPort(t))
+	r.Endpoints = append(r.Endpoints, siteRoute(t, "b", "").Endpoints...)
+	r.Endpoints[0].Weight, r.Endpoints[1].Weight, r.Listen.Balance = 50, 50, "fixed"
+	order := ""
+	for i := range 6 {
+		host := fmt.Sprintf("site%d.test", i)
+		r.Version, r.Listen.Hosts = r.Version+1, []string{host}
+		c, _ := dialRouter(t, apply(t, p, r))
+		order += fetch(c, host)
+	}
+	if order != "ababab" {
+		t.Errorf("the requests reached %s", order)
+	}
+}

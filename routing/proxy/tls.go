@@ -13,6 +13,7 @@ import (
 	"net"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/forestall/forestall"
@@ -22,12 +23,15 @@ import (
 const (
 	rereadEvery = time.Second // of certificate files
 	warnEvery   = time.Minute
+	checkWait   = 50 * time.Millisecond // how long a status report waits for the TLS files
 )
 
 // routeTLS is the TLS state of one route.
 type routeTLS struct {
 	certificate fileCache[*tls.Certificate]
 	backend     fileCache[*tls.Config]
+	checking    atomic.Bool           // checkTLSFiles is running
+	checked     atomic.Pointer[error] // its last result
 
 	mu     sync.Mutex // guards warned
 	warned time.Time
@@ -90,6 +94,46 @@ func (rt *route) certificate(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 		return nil, err
 	}
 	return cert, nil
+}
+
+// tlsFileError returns the last result of checkTLSFiles for a route that listens. The check runs
+// in the background, so that a hung file system cannot block the agent's reports.
+func (rt *route) tlsFileError() error {
+	l := rt.spec().Listen
+	if l.CertFile == "" && l.BackendCAFile == "" || rt.address() == "" {
+		return nil
+	}
+	if rt.tls.checking.CompareAndSwap(false, true) {
+		done := make(chan struct{})
+		go func() {
+			rt.tls.checked.Store(new(rt.checkTLSFiles(l)))
+			rt.tls.checking.Store(false)
+			close(done)
+		}()
+		select {
+		case <-done:
+		case <-time.After(checkWait):
+		}
+	}
+	if err := rt.tls.checked.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// checkTLSFiles returns an error if a file that l names makes every connection fail.
+func (rt *route) checkTLSFiles(l forestall.ListenSpec) error {
+	if l.CertFile != "" {
+		if _, err := rt.certificate(nil); err != nil {
+			return fmt.Errorf("cannot load listen.cert_file and listen.key_file: %w; correct the files on this node", err)
+		}
+	}
+	if l.BackendCAFile != "" {
+		if _, err := rt.backendConfig(l, ""); err != nil {
+			return fmt.Errorf("cannot load listen.backend_ca_file: %w; correct the file on this node", err)
+		}
+	}
+	return nil
 }
 
 func terminate(c net.Conn, protocol string, certificate func(*tls.ClientHelloInfo) (*tls.Certificate, error)) *tls.Conn {
