@@ -62,10 +62,20 @@ func newSituation(in Snapshot) *situation {
 	}
 	if len(k.active) > 0 {
 		k.source = slices.MaxFunc(k.active, func(a, b *Member) int {
-			return cmp.Or(cmp.Compare(k.severity(a), k.severity(b)), cmp.Compare(k.restartChance(a), k.restartChance(b)), cmp.Compare(b.Resource.ID, a.Resource.ID))
+			return cmp.Or(cmp.Compare(k.severity(a), k.severity(b)), cmp.Compare(k.repairRank(a), k.repairRank(b)),
+				cmp.Compare(k.restartChance(a), k.restartChance(b)), cmp.Compare(b.Resource.ID, a.Resource.ID))
 		})
 	}
 	return k
+}
+
+// repairRank is lower for a failed instance whose repair a pause, maintenance or kill switch
+// blocks, so that it does not delay the repair of the others.
+func (k *situation) repairRank(m *Member) int {
+	if m.Health == forestall.HealthFailed && k.holdOn(m) != nil {
+		return 0
+	}
+	return 1
 }
 
 // severity ranks active instances, worst first: failed, suspect (by score), not reporting, and

@@ -192,3 +192,36 @@ func TestFullHostsAreDrainedAndRebootedInTurn(t *testing.T) {
 		}
 	})
 }
+
+// crashWhilePaused kills all instances of a group, which it pauses so that they stay Failed.
+func (r *rehearsal) crashWhilePaused(group forestall.GroupID) {
+	Call(r.Cluster, r.API.SetHold, &pb.SetHoldRequest{Mode: "pause", Scope: "group", Name: string(group), Reason: "test"})
+	for _, m := range r.State().ResourcesOf(group) {
+		r.world.Kill(string(m.Node), m.ID)
+	}
+	r.pass(5 * time.Second)
+}
+
+func TestDrainSkipsExitedStatelessInstanceThatCannotBeReplaced(t *testing.T) {
+	s := spec("shop")
+	s.Standbys, s.Instances = nil, 2
+	rehearse(t, false, []forestall.GroupSpec{s}, func(t *testing.T, r *rehearsal) {
+		r.crashWhilePaused("shop")
+		wantGroup(t, awaitDrain(r.Cluster, startDrain(t, r.Cluster, "east", ""), "succeeded", r.pass), "shop", "skipped", "already exited")
+	})
+}
+
+func TestFailedInstanceInMaintenanceDoesNotBlockRepairOfOthers(t *testing.T) {
+	s := spec("shop")
+	s.Standbys, s.Instances = nil, 2
+	rehearse(t, false, []forestall.GroupSpec{s}, func(t *testing.T, r *rehearsal) {
+		all := r.State().ResourcesOf("shop")
+		r.crashWhilePaused("shop")
+		Call(r.Cluster, r.API.SetHold, &pb.SetHoldRequest{Mode: "maintenance", Scope: "node", Name: string(all[0].Node), Reason: "test"})
+		Call(r.Cluster, r.API.LiftHold, &pb.LiftHoldRequest{Mode: "pause", Scope: "group", Name: "shop"})
+		r.until(30*time.Second, "a restart on the other node", func() bool {
+			m, _ := r.State().Resource(all[1].ID)
+			return m.Health == forestall.Healthy
+		})
+	})
+}

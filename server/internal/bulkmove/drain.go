@@ -36,6 +36,15 @@ func (j Job) failsOver(g forestall.Group) bool {
 	return j.Failover || j.Drain && g.Spec.WriterPolicy == forestall.Multi && g.Spec.Capabilities().Migration == nil
 }
 
+// alreadyExited reports whether g is stateless and none of its active instances runs in the scope
+// of a drain. Stopping the hosts then does it no further harm.
+func (p *planner) alreadyExited(g forestall.Group) bool {
+	return p.job.Drain && g.Spec.RollsOutChanges() && fsm.FreshStart(g.Spec) && !slices.ContainsFunc(p.State.ResourcesOf(g.Spec.ID), func(r forestall.Resource) bool {
+		exited := p.View.Nodes[r.Node].Connected && p.View.Seen[r.ID].Running == "no"
+		return r.IsActive() && p.job.Leaves(g.Spec, r) && !exited
+	})
+}
+
 // rollBackSuspended returns the command that rolls back an automatic operation which maintenance
 // has suspended, or nil. A drain would otherwise wait for it until the maintenance ends.
 func (p *planner) rollBackSuspended(op forestall.Operation) []fsm.Command {

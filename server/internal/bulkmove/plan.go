@@ -24,7 +24,7 @@ const (
 	Moving  = "moving"
 	Moved   = "moved"
 	Blocked = "blocked"
-	Skipped = "skipped" // the move was cancelled first, or the group was deleted
+	Skipped = "skipped" // the move was cancelled first, the group was deleted, or a drain found it already down
 )
 
 const (
@@ -230,6 +230,9 @@ func (p *planner) plan(g forestall.Group) Step {
 		return p.reserve(step, m, next)
 	case busy && !isMove(op.Kind):
 		return p.await(step, op)
+	case m.down && !refusal.transient && p.alreadyExited(g):
+		step.State, step.Detail = Skipped, fmt.Sprintf("%s has already exited, and was not replaced: %s", source.ID, refusal.reason)
+		return step
 	}
 	step.State, step.Detail, step.Transient = Blocked, refusal.reason, refusal.transient
 	return step
