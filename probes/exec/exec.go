@@ -60,12 +60,12 @@ func work(ctx context.Context, t probes.Target) (probes.Answer, error) {
 	case !ended:
 		return a, probes.Unclear(err)
 	case exit.ExitCode() == 1:
-		a.Reason = "warning: " + status
+		a.Reason = "warning: " + cmp.Or(status, exit.Error())
 		return a, nil
 	case exit.ExitCode() == 2:
-		return a, errors.New(status)
+		return a, errors.New(cmp.Or(status, exit.Error()))
 	}
-	return a, probes.Unclear(fmt.Errorf("%w: %s", exit, status))
+	return a, probes.Unclear(fmt.Errorf("%w: %s", exit, cmp.Or(status, "no output")))
 }
 
 // perfdata holds a plugin's values by label, with times in seconds and sizes in bytes.

@@ -47,3 +47,16 @@ func TestReturningAgentGetsTimeToFenceBeforePowerOff(t *testing.T) {
 		}
 	}
 }
+
+func TestHostThatIsPoweredOffGetsNoTimeToReconnect(t *testing.T) {
+	h := newHypervisors(t, "vm")
+	id := h.failOver()
+	h.must(fsm.AdvanceOperation{ID: id, From: "fence", To: "check"}, fsm.AdvanceOperation{ID: id, From: "check", To: "fence-2"})
+	step := Next(h.s, id, View{
+		Since: h.now.Add(-time.Hour), Connected: map[forestall.NodeID]bool{"w1": true},
+		Contact: map[forestall.NodeID]Contact{"w1": {Connected: h.now}, "e1": {LastReport: h.now.Add(-time.Second), PoweredOff: true}},
+	}, h.now.Add(10*time.Second))
+	if step.PowerOff == "" {
+		t.Errorf("the fence device was not asked to confirm: %+v", step)
+	}
+}

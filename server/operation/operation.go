@@ -70,6 +70,7 @@ type View struct {
 type Contact struct {
 	Connected  time.Time // when it connected; zero if it is not reporting
 	LastReport time.Time
+	PoweredOff bool // a fence device has switched the host off since its last report
 }
 
 // Observation is the latest observation of a resource, mostly as reported by its own agent.
@@ -368,6 +369,9 @@ func (r run) transition(res forestall.ResourceID, trigger fsm.Trigger, format st
 func TaskOf(op forestall.Operation) forestall.TaskID {
 	if p := op.Progress; p != nil && p.Round > 0 { // each round repeats the steps
 		return forestall.TaskID(fmt.Sprintf("%s.%d.%s", op.ID, p.Round, op.Step))
+	}
+	if n := (run{op: op}).steps("undo"); n > 1 && strings.HasPrefix(op.Step, "undo") { // an earlier rollback was escalated
+		return forestall.TaskID(fmt.Sprintf("%s.%s-%d", op.ID, op.Step, n))
 	}
 	return forestall.TaskID(string(op.ID) + "." + op.Step)
 }

@@ -175,7 +175,7 @@ func (r run) fenceVM() Step {
 	limit := freshFor // a new leader may not have the agent's report yet
 	if r.reachable(r.src) {
 		step, limit = r.inFlight(t, res), agentStopsWithin
-	} else if r.op.RequestedBy == fsm.ActorPlanner {
+	} else if r.op.RequestedBy == fsm.ActorPlanner && !r.v.Contact[node].PoweredOff {
 		if spared := r.avoidPowerOff(); spared != nil {
 			return *spared
 		}

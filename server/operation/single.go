@@ -215,7 +215,7 @@ func (r run) singleFailover() Step {
 func (r run) outlivedFence() bool {
 	ready, _ := r.serves(r.src)
 	return r.spec.Capabilities().Unmanaged && r.op.RequestedBy == fsm.ActorPlanner && ready && r.reachable(r.src) && r.v.PoweredOff[r.src.Node] == "" &&
-		r.now.Sub(r.src.PhaseSince) > agentStopsWithin
+		r.now.Sub(StepStart(r.op)) > agentStopsWithin
 }
 
 // awaitFenceProof waits for proof that res, which is in phase fencing, has stopped (safety

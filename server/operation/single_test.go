@@ -178,3 +178,13 @@ func startMove(w *world) {
 	err := w.start(kind, "alice", func(op *forestall.Operation) { op.Source, op.Destination = src.ID, dst.ID })
 	w.logf("%-19s %s", "begins", fmt.Sprint(kind, " ", err))
 }
+
+// An escalated rollback can be rolled back again. The result of the first attempt would fail it.
+func TestSecondRollbackGetsNewTasks(t *testing.T) {
+	first := forestall.Operation{ID: "op", Step: "undo.2", Steps: []forestall.StepRecord{{Name: "fence-1"}, {Name: "undo"}}}
+	second := first
+	second.Steps = append(second.Steps, []forestall.StepRecord{{Name: "escalated"}, {Name: "fence-3"}, {Name: "undo"}}...)
+	if TaskOf(first) != "op.undo.2" || TaskOf(second) == TaskOf(first) {
+		t.Errorf("the tasks are %s and %s", TaskOf(first), TaskOf(second))
+	}
+}

@@ -268,7 +268,7 @@ func (k *situation) undetected(m *Member) (forestall.Protection, bool) {
 		return unprotected("hold", fmt.Sprintf("%s is in maintenance, so failures are ignored", m.ID), "end the maintenance; see forestall automation status"), true
 	case len(m.Seen.FailingFrom) == 0:
 		return unprotected("observers", fmt.Sprintf("no other node reports probe results for %s, so the loss of %s would not be detected", m.ID, m.Node),
-			fmt.Sprintf("check that another agent is connected, can reach %s and has the files that the probes need", m.Address)), true
+			fmt.Sprintf("check that the group has a probe, and that another agent is connected, can reach %s and has the files that the probes need", m.Address)), true
 	}
 	have := len(m.Seen.FailingFrom) + len(m.Seen.Confirmed)
 	return unprotected("observers", fmt.Sprintf("only %d observers could confirm the loss of %s, and %d are required", have, m.Node, k.pol.OnFailure.Observers),

@@ -98,6 +98,13 @@ func (c *Controller) Off(node forestall.NodeID, after time.Time) (off bool, stat
 	return false, fmt.Sprintf("cannot power off %s: %s", node, c.status(node).Failure)
 }
 
+// SwitchedOff reports whether the node was recently powered off, and has not come back.
+func (c *Controller) SwitchedOff(node forestall.NodeID) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.ContainsFunc(c.levels[node], func(l *level) bool { return c.stillOff(l) && time.Since(l.proof.at) < validFor })
+}
+
 // Run serves Off and checks every device periodically, until ctx ends.
 func (c *Controller) Run(ctx context.Context) {
 	var running sync.WaitGroup

@@ -92,7 +92,7 @@ func (rep *Replica) leadOnce(ctx context.Context, term uint64, d Duties) error {
 	defer rep.Leases.Watchdogs.Store(nil)
 	passes := reconcile.New(reconcile.Config{
 		Term: lift + term, Since: since, Propose: rep.Raft.Propose, ProposeAll: rep.Raft.ProposeAll, State: rep.Raft.State, Seen: rep.Evidence, Leases: leases, Agents: rep.Agents, Power: power, Listener: rep.metrics, Log: rep.Log,
-		Lift: lift, StillDelegated: d.StillDelegated, SelfFenced: watchdogs.Reset,
+		Lift: lift, StillDelegated: d.StillDelegated, SelfFenced: watchdogs.Reset, PoweredOff: power.SwitchedOff,
 	})
 	hosts := rep.newCapacityController(d, passes.Commit)
 	alerts := alerting.NewMonitor(alerting.Config{
