@@ -25,8 +25,8 @@ func TestExitStatusFollowsNagiosConvention(t *testing.T) {
 		"warning":       {"echo 'nearly full'; exit 1", probes.Pass, "warning: nearly full"},
 		"critical":      {"echo 'full' >&2; exit 2", probes.Fail, "full"},
 		"unknown":       {"echo 'no such disk'; exit 3", probes.Inconclusive, "exit status 3: no such disk"},
-		"anything else": {"exit 77", probes.Inconclusive, "exit status 77: "},
-		"a signal":      {"kill -9 $$", probes.Inconclusive, "signal: killed: "},
+		"anything else": {"exit 77", probes.Inconclusive, "exit status 77: no output"},
+		"a signal":      {"kill -9 $$", probes.Inconclusive, "signal: killed: no output"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := Probe(t.Context(), probes.Target{Spec: forestall.ProbeSpec{Command: []string{"/bin/sh", "-c", c.script}, Timeout: forestall.Duration(10 * time.Second)}})

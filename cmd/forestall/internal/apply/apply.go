@@ -142,9 +142,7 @@ func applyGroup(ctx context.Context, env *cli.Env, c *client.Client, spec forest
 		}
 		if !waits {
 			render.Protection(w, r.GetGroup().GetProtection())
-			if slices.ContainsFunc(r.GetChanges(), isRolledOut) {
-				fmt.Fprintf(w, "to follow the rollout: forestall rollout status %s\n", spec.ID)
-			} else {
+			if !slices.ContainsFunc(r.GetChanges(), isRolledOut) {
 				render.PendingChanges(w, r.GetGroup().GetResources()...)
 			}
 		}
