@@ -160,7 +160,7 @@ func (rt *route) put(r forestall.Route, now time.Time) {
 	rt.abandonReplaced(r)
 	sameShares := slices.EqualFunc(r.Endpoints, rt.now.Endpoints, func(a, b forestall.Endpoint) bool {
 		return a.Resource == b.Resource && a.Address == b.Address && a.Weight == b.Weight && a.Draining == b.Draining
-	})
+	}) && !slices.ContainsFunc(rt.balance.Ends, func(s balance.Endpoint) bool { return s.Near > 0 })
 	rt.now, rt.again, rt.portCurrent = r, time.Time{}, false
 	rt.endpoints, rt.balance.Ends = make([]*endpoint, len(r.Endpoints)), make([]balance.Endpoint, len(r.Endpoints))
 	for i, e := range r.Endpoints {
@@ -188,9 +188,7 @@ func (rt *route) put(r forestall.Route, now time.Time) {
 		if s.Weight > 0 && weight == 0 {
 			ep.ended = now
 		}
-		if sameShares && s.Weight == weight { // restarting the round robin would favor the first endpoint
-			s.Near = 0
-		} else {
+		if !sameShares || s.Weight != weight { // restarting the round robin favors the first endpoint
 			s.Reset(weight)
 		}
 		if !ep.DrainBy.Equal(e.DrainBy) {
