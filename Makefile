@@ -26,7 +26,7 @@ GENERATED := api/forestallpb/*.pb.go api/forestallpb/*.pb.gw.go api/openapi/open
 SUMS      := sha256sum api/proto/forestall/v1/*.proto server/fsm/wire/*.proto buf*.yaml tools/go.sum tools/package-lock.json tools/protoc-gen-openapi/*.go $(GENERATED) | LC_ALL=C sort -k 2
 
 AS_ROOT = $(if $(filter 0,$(shell id -u)),$(1))
-STEPS := deps generate-check build docs-check lint lint-ui sim check-demo check-suites
+STEPS := deps generate-check build docs-check lint lint-ui sim check-demo check-suites check-clusters
 LONG  := deps build test-slow race fuzz bitrot mutants sim sim-availability sim-fleets storm replay upgrade-test clients smoke test-field jepsen
 LONG  += test-existing test-vm test-signals test-remedies test-sentinel test-backup test-takeover test-precursors test-prediction test-cost test-packages test-monitoring test-security sim-federation jepsen-federation
 
@@ -112,7 +112,7 @@ bitrot: ## Flip FLIPS (2000) bits in each kind of stored file and check that cor
 WATCHED := ./agent/act ./agent/guardian ./agent/lease ./internal/testkit/memnet ./routing/... ./server/evidence ./server/lease
 # The longest packages start first, so that none of them runs alone at the end.
 LONGEST := ./drivers/postgres ./drivers/redis ./internal/analysis/simulator
-SLOW     = GeneratedFleetRegressions|ControlLossPoliciesWithoutAnyServer|ForgedGossipSuspicionHasNoEffect|OperationsSurviveLeaderLossAtEveryStep|$(shell \
+SLOW     = GeneratedFleetRegressions|ControlLossPoliciesWithoutAnyServer|ForgedGossipSuspicionHasNoEffect|OperationsSurviveLeaderLossAtEveryStep|RolloutSurvivesALeaderChangeAtEachStep|$(shell \
 	grep -ohP '^func Test\K\w+' sim/bubble/federation_{delegation,rebuild,restore}_test.go | paste -sd '|')
 check-tests: ## Run every test outside sim/bubble, some of them under the race detector
 	CGO_ENABLED=1 go test -race -vet=off $(WATCHED)
@@ -366,15 +366,21 @@ check-demo: build
 # A lack of CPU cannot fail a test in simulated time, so those tests use what the others leave.
 # The pipe carries no data: it runs both sides at once, and fails if either does.
 check-suites:
-	@nice -n 19 $(MAKE) check-simulated >&2 | $(MAKE) check-tests check-clusters
+	@nice -n 19 $(MAKE) check-simulated >&2 | $(MAKE) check-tests
 
 # The end-to-end suites mostly wait for timers, so they run in two sequences of similar length.
+# Nothing else may run beside them, because their requests time out on a saturated machine.
 check-clusters: build
-	@$(MAKE) -j2 --output-sync=recurse check-smoke check-beside-smoke SMOKE=-skip=DevRunsScenariosHeadless
+	@$(MAKE) -j2 --output-sync=recurse check-smoke check-beside-smoke SMOKE="-skip='DevRunsScenariosHeadless|Rollout'"
 check-smoke:
-	@$(call run,smoke $(call AS_ROOT,test-existing-short))
+	@$(call run,smoke)
 check-beside-smoke:
-	@$(call run,test-ui $(call AS_ROOT,test-field-short jepsen-short) compat $(call AS_ROOT,test-vm-short))
+	@$(call run,compat test-ui $(call AS_ROOT,test-field-short test-existing-short))
+
+.PHONY: check-faults
+check-faults: build ## Test rollouts, host faults and VM migrations, which CI has no time for (root, 8 minutes)
+	@$(MAKE) smoke SMOKE=-run=Rollout
+	@$(call run,jepsen-short test-vm-short)
 
 check-long: export FUZZTIME := 1m
 check-long: export SEARCH := 100

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"slices"
 	"testing"
@@ -272,7 +273,9 @@ func TestInvariantsHoldUnderAnyCommands(t *testing.T) {
 			if compare && (other.Digest() != after.Digest() || before.Digest() != digest) {
 				t.Fatalf("after entry %d two replicas differ, or it changed the state before it", index)
 			}
-			if err := invariants(before, after); err != nil {
+			// Check each request separately: one may fence a writer, and the next remove it.
+			between, _, _ := before.Apply(index, Entry{At: e.At, Requests: e.Requests[:1]})
+			if err := errors.Join(invariants(before, between), invariants(between, after)); err != nil {
 				t.Fatalf("after %+v: %v\n%s", e, err, describe(after))
 			}
 			for _, ev := range events {
