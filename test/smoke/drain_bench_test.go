@@ -19,11 +19,12 @@ import (
 // BenchmarkDrain drains a node with ten services that have the default policy and no standby, and
 // compares that with the switchover of one such service to a ready standby.
 func BenchmarkDrain(b *testing.B) {
-	b.Run("idle", func(b *testing.B) { benchmarkDrain(b, false) })
-	b.Run("traffic", func(b *testing.B) { benchmarkDrain(b, true) })
+	b.Run("idle", func(b *testing.B) { benchmarkDrain(b, false, "") })
+	b.Run("idle with a probe", func(b *testing.B) { benchmarkDrain(b, false, "{name: health, type: http, http: {path: /healthz}}") })
+	b.Run("traffic", func(b *testing.B) { benchmarkDrain(b, true, "") })
 }
 
-func benchmarkDrain(b *testing.B, traffic bool) {
+func benchmarkDrain(b *testing.B, traffic bool, probe string) {
 	const services = 11 // the first makes the single switchover
 	check := func(err error) {
 		b.Helper()
@@ -43,7 +44,7 @@ func benchmarkDrain(b *testing.B, traffic bool) {
 	check(err)
 	for i, listen := range addresses {
 		_, err := c.Apply(b.Context(), fmt.Sprintf(`{schema: forestall.group/v1, id: shop%d, kind: service, driver: process, writer_policy: multi, home: east,
-process: {command: [%s/shop, serve, --listen, "${address}", --data, "${data}"]}, listen: {address: %q, nodes: [w1], protocol: http}, policy: {autonomy: auto}}`, i, bin, listen))
+process: {command: [%s/shop, serve, --listen, "${address}", --data, "${data}"]}, listen: {address: %q, nodes: [w1], protocol: http}, policy: {autonomy: auto}, probes: [%s]}`, i, bin, listen, probe))
 		check(err)
 	}
 	check(c.StartAgent(b.Context(), "e2", "east"))
@@ -58,7 +59,7 @@ process: {command: [%s/shop, serve, --listen, "${address}", --data, "${data}"]},
 		clients.Go(func() {
 			for ; traffic && running.Err() == nil; time.Sleep(100 * time.Millisecond) {
 				ctx, cancel := context.WithTimeout(b.Context(), 5*time.Second)
-				if ok, err := shopResponds(ctx, listen); !ok || err != nil {
+				if ok, _ := shopResponds(ctx, listen); !ok {
 					failed.Add(1)
 				}
 				requests.Add(1)
