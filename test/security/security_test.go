@@ -255,7 +255,10 @@ func TestRotationAndSwitchoverFailNoRequest(t *testing.T) {
 
 	// A forbidden spec is reported, and the service keeps running.
 	l.apply(strings.NewReplacer("/usr/bin/touch, {dir}/out/probe", "/bin/mkdir, {dir}/out/forbidden", "env_file:", "os_user: root, env_file:").Replace(service))
-	l.until("does not allow the user root", func() string { return l.cli("group", "describe", "web") })
+	l.until("does not allow the program /bin/mkdir", func() string { return l.cli("group", "describe", "web") })
+	if out, err := l.Command("forestall", "group", "restart", "web", "--yes", "--reason", "test").CombinedOutput(); err == nil || !strings.Contains(string(out), "does not allow the user root") {
+		t.Errorf("a restart as root was not refused: %v\n%s", err, out)
+	}
 
 	l.Agents["w1"].Stop(time.Minute)
 	l.must(l.UntilConnected(t.Context(), time.Minute, 1))

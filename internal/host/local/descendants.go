@@ -73,9 +73,13 @@ func matching(f func(env []string) bool) []int {
 }
 
 func kill(f func(env []string) bool) {
-	for range 3 { // between fork and exec, a child still shows its parent's environment
+	// A guardian and its backup restart each other, and a process shows no environment during exec.
+	// Stop only after two scans in a row have found nothing.
+	for scans, empty := 0, 0; scans < 25; scans++ {
 		left := matching(f)
-		if len(left) == 0 {
+		if len(left) > 0 {
+			empty = 0
+		} else if empty++; empty == 2 {
 			return
 		}
 		for _, pid := range left {
