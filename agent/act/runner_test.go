@@ -312,7 +312,7 @@ func TestFencedResourceIsDownUntilRestarted(t *testing.T) {
 func TestFenceJumpsQueueAndCancelsRunningTask(t *testing.T) {
 	withRunner(t, func(t *testing.T, b *harness) {
 		b.d.Next(forestall.VerbProvision, fake.Outcome{Delay: time.Hour})
-		b.submit(t, newTask("1", forestall.VerbProvision, "r1", 1), newTask("2", forestall.VerbActivate, "r1", 1))
+		b.submit(t, newTask("1", forestall.VerbProvision, "r1", 1), newTask("2", forestall.VerbDrain, "r1", 1))
 		synctest.Wait()
 		b.submit(t, newTask("3", forestall.VerbFence, "r1", 2))
 		synctest.Wait()
@@ -323,7 +323,7 @@ func TestFenceJumpsQueueAndCancelsRunningTask(t *testing.T) {
 			t.Errorf("provision: %+v", got)
 		}
 		if got := b.result("2"); len(got) != 1 || got[0].OK || !strings.Contains(got[0].Message, forestall.ErrStaleEpoch.Error()) {
-			t.Errorf("activate of an epoch before the fence: %+v", got)
+			t.Errorf("drain of an epoch before the fence: %+v", got)
 		}
 	})
 }
