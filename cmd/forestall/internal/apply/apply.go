@@ -142,9 +142,7 @@ func applyGroup(ctx context.Context, env *cli.Env, c *client.Client, spec forest
 		}
 		if !waits {
 			render.Protection(w, r.GetGroup().GetProtection())
-			if !slices.ContainsFunc(r.GetChanges(), isRolledOut) {
-				render.PendingChanges(w, r.GetGroup().GetResources()...)
-			}
+			render.PendingChanges(w, r.GetGroup().GetResources()...)
 		}
 		if p := spec.Postgres; p != nil && p.Adopt != nil && len(r.GetGroup().GetRoute().GetEndpoints()) == 0 {
 			fmt.Fprintf(w, "to see what adoption changes and what blocks it, run this on %s: sudo forestall preflight postgres -f %s\n", p.Adopt.Node, file)

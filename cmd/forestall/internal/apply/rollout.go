@@ -7,7 +7,6 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/render"
-	"github.com/forestall/forestall/internal/spec/specdiff"
 )
 
 // unfinishedRollout describes the automatic rollout that the group's spec still needs, or returns "".
@@ -41,5 +40,3 @@ func removesInstance(r *forestallpb.GetGroupResponse) bool {
 		return o.GetKind() == kind && o.GetRequestedBy() == "planner" && o.GetEndedAt() == nil
 	})
 }
-
-func isRolledOut(c *forestallpb.SpecChange) bool { return c.GetEffect() == string(specdiff.Rollout) }
