@@ -12,6 +12,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"os"
 	"strconv"
 	"syscall"
 )
@@ -39,6 +40,10 @@ func Reserve(port int) (release func(), ok bool) {
 // A child process holds its parent's sockets between fork and exec, which would keep the
 // address in use after Probe has returned. Probe therefore delays forks.
 func Probe(network, address string) error {
+	// Go checks once for pidfd support, with a fork that ignores ForkLock. Make it do so now.
+	if self, err := os.FindProcess(os.Getpid()); err == nil {
+		_ = self.Release()
+	}
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()
 	var socket io.Closer

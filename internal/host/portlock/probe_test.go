@@ -9,10 +9,6 @@ import (
 )
 
 func TestProbedAddressIsFreeWhileProcessesStart(t *testing.T) {
-	// Before its first child, Go tests for pidfd support with a fork that ignores ForkLock.
-	if err := exec.Command("true").Run(); err != nil {
-		t.Fatal(err)
-	}
 	l, err := net.Listen("tcp", "127.0.0.77:0")
 	if err != nil {
 		t.Fatal(err)
