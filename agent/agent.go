@@ -46,9 +46,11 @@ import (
 	"github.com/forestall/forestall/agent/internal/selffence"
 	"github.com/forestall/forestall/agent/internal/shutdown"
 	"github.com/forestall/forestall/agent/internal/takeover"
+	"github.com/forestall/forestall/agent/internal/traffic"
 	"github.com/forestall/forestall/agent/internal/uplink"
 	"github.com/forestall/forestall/agent/internal/watch"
 	"github.com/forestall/forestall/agent/lease"
+	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/internal/net/gossip"
 	"github.com/forestall/forestall/internal/net/netallow"
@@ -110,6 +112,7 @@ type Agent struct {
 	log   *slog.Logger
 
 	// The following fields are set by newAgent.
+	started     time.Time
 	dir         datadir.Dir
 	node        identity.Node
 	keeper      *tlsx.Keeper
@@ -133,7 +136,7 @@ type Agent struct {
 	logReader   *logs.Reader
 	watchers    *watch.Set
 	validEpochs *lease.ValidEpochs
-	router      Router         // nil without Parts.Router
+	router      Routers        // nil without Parts.Router
 	gossip      *gossip.Gossip // nil without Config.Gossip
 	readRouter  ReadRouter     // nil without Parts.ReadRouter
 	reads       *reads.Service
@@ -142,8 +145,11 @@ type Agent struct {
 	selfFence   *selffence.Keeper
 	peerAddress string // advertised address of the peer API; empty if it is not served
 
-	gossiped         uplink.GossipedServers
-	reportedSessions atomic.Int64 // active sessions in the latest report
+	gossiped      uplink.GossipedServers
+	usage         traffic.Usage
+	routeReports  traffic.Reporter
+	appliedRoutes map[*forestallpb.Route]bool // used only by applyRoutes
+	anyFailed     bool                        // used only by setFailedEndpoints
 }
 
 // Run runs the agent until ctx is cancelled or it fails, and waits for all of its
@@ -175,7 +181,7 @@ func Run(ctx context.Context, cfg Config, parts Parts) error {
 }
 
 func newAgent(ctx context.Context, cfg Config, parts Parts) (_ *Agent, err error) {
-	a := &Agent{cfg: cfg, parts: parts, log: parts.Log}
+	a := &Agent{cfg: cfg, parts: parts, log: parts.Log, started: time.Now()}
 	if a.dir, err = datadir.Open(cfg.DataDir); err != nil {
 		return nil, err
 	}
@@ -233,15 +239,19 @@ func (a *Agent) run(ctx context.Context) error {
 		clock = guardian.Now
 	}
 	a.validEpochs = lease.NewValidEpochs(leaseClient.AskOne, peerClient.CheckEpoch, clock, a.log)
+	a.validEpochs.OnDemand(a.usage.InUse)
 	a.validEpochs.Set(a.assignments.Current().LeasedEpochs())
 	if a.parts.Router != nil {
-		if a.router, err = a.parts.Router(a.dir.Path("routes.json"), a.validEpochs.Valid, a.advice.For); err != nil {
+		router, err := a.parts.Router(a.dir.Path("routes.json"), a.validEpochs.Valid, a.advice.For)
+		if err != nil {
 			return err
 		}
+		a.router = asRouters(router)
 	}
 	if err := a.openReads(peerClient); err != nil {
 		return err
 	}
+	a.trackTraffic()
 	if a.gossip, err = a.openGossip(); err != nil {
 		return err
 	}

@@ -33,6 +33,7 @@ import (
 	"github.com/forestall/forestall/agent/internal/assignment"
 	"github.com/forestall/forestall/agent/internal/datadir"
 	"github.com/forestall/forestall/agent/internal/fakeserver"
+	"github.com/forestall/forestall/agent/internal/outbox"
 	"github.com/forestall/forestall/agent/internal/reads"
 	"github.com/forestall/forestall/agent/internal/rolecheck"
 	"github.com/forestall/forestall/agent/internal/watch"
@@ -740,7 +741,7 @@ func storeOf(a *assignment.Assignment) *assignment.Store {
 // A retiring resource is no longer probed by the time it leaves the node's assignment. Its
 // detector state must be released nevertheless.
 func TestDetectorsOfARemovedResourceAreReleased(t *testing.T) {
-	a := &Agent{evidence: evidence.New(evidence.Config{}), parts: Parts{Metrics: prometheus.NewRegistry()}}
+	a := &Agent{evidence: evidence.New(evidence.Config{}), outbox: outbox.New(nil), parts: Parts{Metrics: prometheus.NewRegistry()}}
 	a.sampler = a.newSampler(nil, "")
 	a.prober, a.watchers = a.newProber(), a.newWatchers()
 	a.reads, a.roleChecks = reads.New(reads.Config{}), rolecheck.New(rolecheck.Config{})

@@ -8,6 +8,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/internal/assignment"
+	"github.com/forestall/forestall/api/forestallpb"
 )
 
 // applyAssignments applies the stored assignment, so that starting needs no server, and then
@@ -22,12 +23,15 @@ func (a *Agent) applyAssignments(ctx context.Context) error {
 	ticks := time.NewTicker(drainPollEvery)
 	ticks.Stop()
 	defer ticks.Stop()
+	var holding map[forestall.GroupID]bool
+	var sessions int64
 	for {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-ticks.C:
-			if a.router != nil && openSessions(a.router.Status()) != a.reportedSessions.Load() {
+			if open := openSessions(a.router.statusOf(holding)); open != sessions {
+				sessions = open
 				a.outbox.Wake()
 			}
 		case m := <-a.assignments.Incoming():
@@ -43,13 +47,14 @@ func (a *Agent) applyAssignments(ctx context.Context) error {
 			}
 			a.removeRoutes(ctx, next)
 			a.apply(ctx, next)
+			holding = next.HoldingSessions(a.usage.InUse)
+			sessions = openSessions(a.router.statusOf(holding))
 			a.outbox.Wake() // a move waits for the report that its route is applied
 			if err := a.assignments.Commit(next); err != nil {
 				a.log.Error("cannot save the assignment; after a restart without servers, the previous one would apply", "err", err)
 			}
-			a.outbox.Wake()
 			a.watchers.CheckNow(func(r forestall.Resource) bool { return next.GroupChanged(last, r.Group) }) // a move waits for replication positions too
-			if ticks.Stop(); next.HoldsSessions() {
+			if ticks.Stop(); len(holding) > 0 {
 				ticks.Reset(drainPollEvery)
 			}
 		}
@@ -60,17 +65,7 @@ func (a *Agent) applyAssignments(ctx context.Context) error {
 // their number is reported immediately.
 const drainPollEvery = 5 * time.Millisecond
 
-// routerStatus returns the status of the routes for a report, and remembers its session count.
-func (a *Agent) routerStatus() []forestall.RouterStatus {
-	if a.router == nil {
-		return nil
-	}
-	st := a.router.Status()
-	a.reportedSessions.Store(openSessions(st))
-	return a.withReadStatus(st)
-}
-
-// openSessions returns the number of active sessions in all routes.
+// openSessions returns the number of active sessions in the given routes.
 func openSessions(status []forestall.RouterStatus) (n int64) {
 	for _, st := range status {
 		for _, e := range st.Endpoints {
@@ -82,30 +77,49 @@ func openSessions(status []forestall.RouterStatus) (n int64) {
 
 // removeRoutes removes the routes that are not in next.
 func (a *Agent) removeRoutes(ctx context.Context, next *assignment.Assignment) {
-	r, ok := a.router.(remover)
-	if !ok {
-		return
+	assigned := make(map[forestall.GroupID]bool, len(next.Routes))
+	for i := range next.Routes {
+		assigned[next.Routes[i].Group] = true
 	}
 	for _, st := range a.router.Status() {
-		if slices.ContainsFunc(next.Routes, func(r forestall.Route) bool { return r.Group == st.Group }) {
+		if assigned[st.Group] {
 			continue
 		}
-		if err := r.Remove(ctx, st.Group); err != nil {
+		if err := a.router.Remove(ctx, st.Group); err != nil {
 			a.log.Warn("route not removed", "group", st.Group, "err", err)
 		}
 	}
 }
 
+// applyRoutes passes the routes that are new, or were not applied last time, to the routers.
+func (a *Agent) applyRoutes(ctx context.Context, next *assignment.Assignment) {
+	epochs := next.LeasedEpochs()
+	a.pinRoutes(next)
+	a.validEpochs.Watch(ctx, epochs)
+	publishStandbys(a.router, next)
+	var routes []forestall.Route
+	var messages []*forestallpb.Route
+	applied := make(map[*forestallpb.Route]bool, len(next.Routes))
+	for i, m := range next.Message().GetRoutes() { // a delta leaves the other messages in place
+		if applied[m] = a.appliedRoutes[m]; !applied[m] {
+			routes, messages = append(routes, next.Routes[i]), append(messages, m)
+		}
+	}
+	for i, err := range a.router.applyAll(ctx, routes) {
+		if applied[messages[i]] = err == nil; err != nil {
+			a.log.Warn("route not applied", "group", routes[i].Group, "err", err)
+		}
+	}
+	a.appliedRoutes = applied
+	a.pinRoutes(next) // an integration lists a route only once it has it
+	a.validEpochs.Set(epochs)
+	a.routeReports.Applied(next.Revision, next.Routes)
+}
+
 // apply updates the router, the watchers and the probes to match next.
 func (a *Agent) apply(ctx context.Context, next *assignment.Assignment) {
 	if a.router != nil {
-		a.validEpochs.Watch(ctx, next.LeasedEpochs())
-		publishStandbys(a.router, next)
-		for _, r := range next.Routes {
-			if err := a.router.Apply(ctx, r); err != nil {
-				a.log.Warn("route not applied", "group", r.Group, "err", err)
-			}
-		}
+		a.applyRoutes(ctx, next)
 	}
 	removed := a.watchers.Apply(ctx, next)
 	a.prober.Apply(ctx, next)
@@ -121,6 +135,7 @@ func (a *Agent) apply(ctx context.Context, next *assignment.Assignment) {
 	}
 	for _, old := range a.assignments.Current().Resources {
 		if !old.Own && !slices.ContainsFunc(next.Resources, func(as assignment.Assigned) bool { return as.Resource.ID == old.Resource.ID }) {
+			a.outbox.Forget(old.Resource.ID)
 			a.sampler.ResetDetectors(old.Resource.ID)
 		}
 	}

@@ -27,7 +27,7 @@ func (a *Agent) openReads(peerClient *peers.Client) (err error) {
 			return err
 		}
 	}
-	a.reads = reads.New(reads.Config{Router: a.readRouter, Ask: peerClient.Replication, Log: a.log})
+	a.reads = reads.New(reads.Config{Router: a.readRouter, Ask: peerClient.Replication, InUse: a.usage.InUse, Node: a.cfg.Node, Log: a.log})
 	a.roleChecks = rolecheck.New(rolecheck.Config{
 		Host: a.cfg.Address, Labels: a.cfg.Labels, Latest: a.latestCheck, Leases: a.guardian.Leases, Standing: a.reads.Standing, Log: a.log,
 	})
@@ -40,8 +40,8 @@ func (a *Agent) latestCheck(id forestall.ResourceID) (forestall.Observed, time.D
 }
 
 // withReadStatus adds the state of read-only addresses and role checks to that of the routes.
-func (a *Agent) withReadStatus(routes []forestall.RouterStatus) []forestall.RouterStatus {
-	for _, st := range append(a.reads.Status(), a.roleChecks.Faults()...) {
+func withReadStatus(routes, reads []forestall.RouterStatus) []forestall.RouterStatus {
+	for _, st := range reads {
 		i := slices.IndexFunc(routes, func(r forestall.RouterStatus) bool { return r.Group == st.Group })
 		if i < 0 {
 			routes = append(routes, st)

@@ -9,17 +9,20 @@ import (
 	"github.com/forestall/forestall/agent/internal/uplink"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/version"
-	"github.com/forestall/forestall/routing"
 )
+
+// reportDelay is the time that samples and status checks have to finish before the periodic report.
+const reportDelay = 100 * time.Millisecond
 
 func (a *Agent) newUplink(servers *uplink.Servers) *uplink.Uplink {
 	return uplink.New(uplink.Config{
-		Servers: servers, Outbox: a.outbox, ReportEvery: a.parts.ReportEvery, Log: a.log, Metrics: a.parts.Metrics,
+		Servers: servers, Outbox: a.outbox, ReportEvery: a.parts.ReportEvery, Origin: a.started.Add(reportDelay), Log: a.log, Metrics: a.parts.Metrics,
 
 		Hello:          a.hello,
 		PendingResults: a.runner.Results,
 		Revision:       func() uint64 { return a.assignments.Current().Revision },
-		Routers:        a.routerStatus,
+		Routers:        a.reportRoutes,
+		Relayed:        func(id forestall.ResourceID) bool { return a.assignments.Current().Kept[id] },
 		Host:           a.sampler.HostReport,
 		Forecasts:      a.sampler.Forecasts,
 		Usage:          a.sampler.Usage,
@@ -79,17 +82,19 @@ func (a *Agent) onAck(ack *forestallpb.ReportAck) {
 	a.shutdown.Update(ack.GetHandOvers())
 	a.setFailedEndpoints(ack.GetFailedEndpoints())
 	a.advice.Update(ack)
+	a.usage.Acknowledged(ack.GetSeq())
 	a.reads.NoteLeaderContact()
 }
 
 // setFailedEndpoints passes the leader's list of failed endpoints to the router.
 func (a *Agent) setFailedEndpoints(ids []string) {
-	if r, ok := a.router.(routing.FailureSink); ok {
+	if len(ids) > 0 || a.anyFailed {
+		a.anyFailed = len(ids) > 0
 		failed := make([]forestall.ResourceID, len(ids))
 		for i, id := range ids {
 			failed[i] = forestall.ResourceID(id)
 		}
-		r.SetFailed(failed)
+		a.router.SetFailed(failed)
 	}
 }
 

@@ -42,17 +42,50 @@ func (rs Routers) Run(ctx context.Context) error {
 // Apply applies route to all routers and joins their errors. A slow or failing
 // integration does not block the others.
 func (rs Routers) Apply(ctx context.Context, route forestall.Route) error {
-	errs := make([]error, len(rs))
+	return rs.applyAll(ctx, []forestall.Route{route})[0]
+}
+
+// batchApplier is a router that applies several routes faster together than one by one.
+type batchApplier interface {
+	ApplyAll(context.Context, []forestall.Route) []error
+}
+
+// applyAll is like Apply for several routes, and returns the result of each.
+func (rs Routers) applyAll(ctx context.Context, routes []forestall.Route) []error {
+	results := make([][]error, len(rs))
+	apply := func(i int) {
+		if r, ok := rs[i].(batchApplier); ok {
+			results[i] = r.ApplyAll(ctx, routes)
+			return
+		}
+		for _, route := range routes {
+			results[i] = append(results[i], rs[i].Apply(ctx, route))
+		}
+	}
 	var others sync.WaitGroup
-	for i, r := range rs {
+	for i := range rs {
 		if i == 0 {
-			errs[i] = r.Apply(ctx, route)
+			apply(i)
 			continue
 		}
-		others.Go(func() { errs[i] = r.Apply(ctx, route) })
+		others.Go(func() { apply(i) })
 	}
 	others.Wait()
-	return errors.Join(errs...)
+	joined := make([]error, len(routes))
+	for _, errs := range results {
+		for i, err := range errs {
+			joined[i] = errors.Join(joined[i], err)
+		}
+	}
+	return joined
+}
+
+// asRouters returns r as a list, which is nil if r is.
+func asRouters(r Router) Routers {
+	if rs, ok := r.(Routers); ok || r == nil {
+		return rs
+	}
+	return Routers{r}
 }
 
 // Remove removes the group's route from every router that supports removal.
@@ -77,10 +110,16 @@ func (rs Routers) SetFailed(failed []forestall.ResourceID) {
 
 // Status returns one status per group, with the lowest applied version and the summed
 // connection counts of all routers.
-func (rs Routers) Status() []forestall.RouterStatus {
+func (rs Routers) Status() []forestall.RouterStatus { return rs.statusOf(nil) }
+
+// statusOf is like Status for the wanted groups, or for all if that is nil.
+func (rs Routers) statusOf(wanted map[forestall.GroupID]bool) []forestall.RouterStatus {
+	if wanted != nil && len(wanted) == 0 {
+		return nil
+	}
 	groups := map[forestall.GroupID]forestall.RouterStatus{}
 	for _, r := range rs {
-		for _, st := range r.Status() {
+		for _, st := range statusOf(r, wanted) {
 			if before, ok := groups[st.Group]; ok {
 				st = mergeStatus(before, st)
 			}
@@ -92,6 +131,22 @@ func (rs Routers) Status() []forestall.RouterStatus {
 		out = append(out, groups[g])
 	}
 	return out
+}
+
+func statusOf(r Router, wanted map[forestall.GroupID]bool) (all []forestall.RouterStatus) {
+	onDemand, ok := r.(routing.OnDemandSink)
+	if !ok || wanted == nil {
+		return slices.DeleteFunc(slices.Clone(r.Status()), func(st forestall.RouterStatus) bool {
+			_, listed := wanted[st.Group]
+			return wanted != nil && !listed
+		})
+	}
+	for group := range wanted {
+		if st, ok := onDemand.StatusOf(group); ok {
+			all = append(all, st)
+		}
+	}
+	return all
 }
 
 // mergeStatus combines the status of one route in two routers.

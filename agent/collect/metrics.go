@@ -78,7 +78,7 @@ func (c *scraper) first(q query, suffix string) (name string, series []*dto.Metr
 		if len(series) > 0 {
 			return s.Name + suffix, series
 		}
-		if name == "" && (len(all) > 0 || c.declared[s.Name] || c.declared[strings.TrimSuffix(s.Name, "_count")]) {
+		if name == "" && (len(all) > 0 || c.declares(s.Name) || c.declares(strings.TrimSuffix(s.Name, "_count"))) {
 			name = s.Name + suffix
 		}
 	}
@@ -133,7 +133,7 @@ func (c *scraper) report(s *sink) {
 	c.reportRates(s)
 	c.reportLatency(s)
 	for i, q := range c.limits {
-		series, limit := "app."+seriesName(q.text), c.spec.Limits[i].Limit
+		series, limit := c.limitSeries[i], c.spec.Limits[i].Limit
 		name, found := c.first(q, "")
 		if len(found) == 0 {
 			c.absent(series, q, name)

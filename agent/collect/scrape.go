@@ -16,8 +16,6 @@ import (
 	"time"
 
 	dto "github.com/prometheus/client_model/go"
-	"github.com/prometheus/common/expfmt"
-	"github.com/prometheus/common/model"
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/internal/net/netallow"
@@ -42,15 +40,17 @@ type scraper struct {
 	spec   forestall.MetricsSpec
 	want   map[string]bool // metrics to parse; true if the spec names them
 	kept   bytes.Buffer
+	layout layout
 	buf    *bufio.Reader
 
 	requests, errors, latency query
 	heapUsed, heapMax         query
 	limits                    []query
-	limit                     float64 // caller_timeout in seconds
+	limitSeries               []string // the series name of each
+	limit                     float64  // caller_timeout in seconds
 
 	families     map[string]*dto.MetricFamily // of the latest scrape; nil if it failed
-	declared     map[string]bool              // metrics with a TYPE line, which may have no series yet
+	declared     bytes.Buffer                 // names from TYPE lines, between newlines
 	at, previous time.Time
 	counters     map[string]counterState
 	pools        map[string]recentLow
@@ -65,7 +65,7 @@ func newScraper(spec forestall.GroupSpec, address string) *scraper {
 		url:   "http://" + address + m.Path,
 		proxy: spec.ProxyProtocol(),
 		spec:  m, limit: spec.CallerTimeout.D().Seconds(),
-		want: map[string]bool{}, declared: map[string]bool{},
+		want:     map[string]bool{},
 		counters: map[string]counterState{}, pools: map[string]recentLow{},
 		buf: bufio.NewReaderSize(nil, 32<<10),
 		client: &http.Client{
@@ -90,6 +90,7 @@ func newScraper(spec forestall.GroupSpec, address string) *scraper {
 	c.heapUsed, c.heapMax = newQuery("", "", jvmHeapUsed...), newQuery("", "", jvmHeapMax...)
 	for i, l := range m.Limits {
 		c.limits = append(c.limits, newQuery(fmt.Sprintf("metrics.limits[%d]", i), l.Metric))
+		c.limitSeries = append(c.limitSeries, "app."+seriesName(l.Metric))
 	}
 	for _, g := range standardGauges {
 		c.want[g.used], c.want[g.limit] = false, false
@@ -180,7 +181,8 @@ var errTooLong = errors.New("the response exceeds 8 MiB, or the selected metrics
 func (c *scraper) parse(r io.Reader) (err error) {
 	c.families = nil
 	c.kept.Reset()
-	clear(c.declared)
+	c.declared.Reset()
+	c.declared.WriteByte('\n')
 	all := io.LimitedReader{R: r, N: maxScrapeBytes}
 	c.buf.Reset(&all)
 	for {
@@ -209,28 +211,33 @@ func (c *scraper) parse(r io.Reader) (err error) {
 	if all.N == 0 {
 		return errTooLong
 	}
-	parser := expfmt.NewTextParser(model.UTF8Validation)
-	families, err := parser.TextToMetricFamilies(&c.kept)
-	if err != nil {
-		return err
-	}
-	c.families = families
-	return nil
+	c.families, err = c.layout.parse(c.kept.Bytes())
+	return err
 }
 
 // wanted reports whether a line is a sample of a wanted metric. TYPE lines are recorded
 // but not parsed, so that the parts of a histogram can be selected like any other series.
 func (c *scraper) wanted(text []byte) bool {
 	text, declaration := bytes.CutPrefix(text, []byte("# TYPE "))
-	end := bytes.IndexAny(text, "{ \t")
-	if end <= 0 {
+	end := slices.IndexFunc(text, func(b byte) bool { return b == '{' || b == ' ' || b == '\t' })
+	if end <= 0 || text[0] == '#' {
+		return false
+	}
+	if declaration {
+		if c.declared.Len() < maxScrapeKept {
+			c.declared.Write(text[:end])
+			c.declared.WriteByte('\n')
+		}
 		return false
 	}
 	_, ok := c.want[string(text[:end])] // looked up without allocation
-	if ok && declaration {
-		c.declared[string(text[:end])] = true
-	}
-	return ok && !declaration
+	return ok
+}
+
+// declares reports whether a wanted metric has a TYPE line. It may have no series yet.
+func (c *scraper) declares(name string) bool {
+	_, wanted := c.want[name]
+	return wanted && bytes.Contains(c.declared.Bytes(), []byte("\n"+name+"\n"))
 }
 
 // shed stops reading automatically detected metrics, so that they cannot crowd out the

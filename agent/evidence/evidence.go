@@ -74,6 +74,7 @@ type series struct {
 	zero             float64   // subtracted from the values and the limit of trend and course
 	long             *longTerm // nil if the series has no history
 	soon             shortTerm
+	steady           steadyState
 	course           detect.Course
 	normal           detect.Level
 	shift            detect.Shift

@@ -27,6 +27,7 @@ type histories struct {
 	series  map[string]*longTerm
 	at      time.Time // of the latest sample
 	checked time.Time // when predecessors were last looked for
+	swept   time.Time // when unused series were last looked for
 }
 
 type longTerm struct {
@@ -86,7 +87,8 @@ func (h *histories) backfill(name string, older *history.Series) {
 // get finds or creates the history of a series. It returns nil if there are too many.
 func (h *histories) get(name string) *longTerm {
 	l := h.series[name]
-	if l == nil && len(h.series) >= maxHistories {
+	if l == nil && len(h.series) >= maxHistories && h.at.Sub(h.swept).Abs() >= time.Minute {
+		h.swept = h.at
 		for other, old := range h.series {
 			if old.History.Newest() < h.at.Unix()-history.Day {
 				delete(h.series, other)

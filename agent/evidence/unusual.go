@@ -35,6 +35,7 @@ type anomalyState struct {
 	active  bool          // the resource is active; a standby has a different baseline
 	metrics []metric
 	next    int            // index of the metric expected next; they arrive in the same order each second
+	index   map[string]int // of metrics, by series
 	vector  *detect.Vector // nil before the first row
 	row     []float64
 
@@ -111,16 +112,23 @@ func (w *anomalyState) add(samples []collect.Sample) {
 	}
 }
 
-// find returns the metric of a series, or nil. The search starts after the previous match.
+// find returns the metric of a series, or nil.
 func (w *anomalyState) find(series string) *metric {
-	for range w.metrics {
-		m := &w.metrics[w.next%len(w.metrics)]
-		w.next = (w.next + 1) % len(w.metrics)
-		if m.Series == series {
-			return m
+	if w.next >= len(w.metrics) || w.metrics[w.next].Series != series {
+		if w.index == nil {
+			w.index = map[string]int{}
 		}
+		for i := len(w.index); i < len(w.metrics); i++ {
+			w.index[w.metrics[i].Series] = i
+		}
+		i, known := w.index[series]
+		if !known {
+			return nil
+		}
+		w.next = i
 	}
-	return nil
+	w.next++
+	return &w.metrics[w.next-1]
 }
 
 func (w *anomalyState) hasBaseline() bool { return w.vector != nil && w.vector.Rows() >= detect.Enough }

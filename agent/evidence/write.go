@@ -135,7 +135,7 @@ func (w *writer) addForecast(s *series, signal string) {
 		return
 	}
 	e := forestall.Evidence{Signal: signal, Measure: v, Limit: limit, Unit: s.sample.Unit}
-	f, trend, ok := s.trend.Reach(limit-s.zero, w.horizon)
+	f, trend, ok := s.reach(w.at, w.horizon)
 	if f.Probability >= negligibleProbability { // a host series counts as near if it is near for any of the host's resources
 		s.near, s.calmAt = true, time.Time{}
 	} else if !s.near {

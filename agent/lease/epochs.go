@@ -24,7 +24,8 @@ type ValidEpochs struct {
 	askWriter Ask // queries the writer's agent if the leader does not confirm the epoch
 	clock     func() guardian.Clock
 	log       *slog.Logger
-	kick      chan struct{} // wakes Run when a query is due
+	kick      chan struct{}                // wakes Run when a query is due
+	inUse     func(forestall.GroupID) bool // see OnDemand; nil if all epochs are needed
 
 	mu     sync.Mutex // guards groups and its values
 	groups map[forestall.GroupID]*trackedEpoch
@@ -38,6 +39,12 @@ type trackedEpoch struct {
 	due    time.Time
 	busy   bool // a query is in flight
 	failed int  // consecutive queries without a response
+
+	idle bool // it is not queried, because its route has no clients
+	// answered is closed at the first response after an idle period, which ended at wokeAt. It
+	// is nil after that.
+	answered chan struct{}
+	wokeAt   time.Time
 }
 
 // NewValidEpochs returns a ValidEpochs that queries the leader with ask, and falls back to
@@ -84,23 +91,34 @@ func (s *ValidEpochs) Watch(ctx context.Context, epochs map[forestall.GroupID]ui
 	wg.Wait()
 }
 
-// set replaces the tracked epochs and returns those that were not tracked before. busy is true
+// set replaces the tracked epochs and returns those that need their first query. busy is true
 // if the caller will check their validity itself.
 func (s *ValidEpochs) set(epochs map[forestall.GroupID]uint64, busy bool) map[forestall.GroupID]*trackedEpoch {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	fresh := map[forestall.GroupID]*trackedEpoch{}
-	for group := range s.groups {
+	for group, g := range s.groups {
 		if _, ok := epochs[group]; !ok {
+			g.releaseClients()
 			delete(s.groups, group)
 		}
 	}
 	for group, epoch := range epochs {
-		if g := s.groups[group]; g != nil && g.epoch == epoch {
+		old, idle := s.groups[group], s.unused(group)
+		if old != nil && old.epoch == epoch && (idle || !old.idle) {
 			continue
 		}
-		g := &trackedEpoch{epoch: epoch, busy: busy}
-		s.groups[group], fresh[group] = g, g
+		g := &trackedEpoch{epoch: epoch, idle: true}
+		if s.groups[group] = g; old != nil {
+			g.answered, g.wokeAt, old.answered = old.answered, old.wokeAt, nil
+		}
+		if idle {
+			continue
+		}
+		if old != nil && old.idle {
+			g.wake()
+		}
+		g.idle, g.busy, fresh[group] = false, busy, g
 	}
 	return fresh
 }
@@ -137,7 +155,9 @@ func (s *ValidEpochs) renew(ctx context.Context, group forestall.GroupID, g *tra
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	g.busy = false
+	if g.busy = false; err == nil {
+		g.releaseClients()
+	}
 	switch {
 	case err != nil: // no response, so the previous result stays
 		g.failed++
@@ -191,7 +211,9 @@ func (s *ValidEpochs) Run(ctx context.Context) error {
 		s.mu.Lock()
 		for group, g := range s.groups {
 			switch left := time.Until(g.due); {
-			case g.busy:
+			case g.busy, g.idle:
+			case left <= 0 && s.unused(group):
+				g.idle, g.ttl = true, 0
 			case left <= 0:
 				g.busy = true
 				wg.Go(func() { s.renew(ctx, group, g) })

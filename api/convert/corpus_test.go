@@ -130,7 +130,7 @@ func scalar(f protoreflect.FieldDescriptor, n int64) protoreflect.Value {
 		return protoreflect.ValueOfUint32(uint32(n))
 	case protoreflect.Int32Kind:
 		return protoreflect.ValueOfInt32(int32(n))
-	case protoreflect.Int64Kind:
+	case protoreflect.Int64Kind, protoreflect.Sint64Kind:
 		return protoreflect.ValueOfInt64(n)
 	default:
 		panic("complete: " + f.Kind().String())

@@ -6353,8 +6353,9 @@ type Hello struct {
 	Environment string     `protobuf:"bytes,11,opt,name=environment,proto3" json:"environment,omitempty"`
 	Address     string     `protobuf:"bytes,12,opt,name=address,proto3" json:"address,omitempty"`
 	Slots       int32      `protobuf:"varint,13,opt,name=slots,proto3" json:"slots,omitempty"`
-	Complete    bool       `protobuf:"varint,14,opt,name=complete,proto3" json:"complete,omitempty"` // false if the inventory is incomplete because the guardian did not respond
-	Deltas      bool       `protobuf:"varint,60,opt,name=deltas,proto3" json:"deltas,omitempty"`     // true if the agent accepts assignment deltas
+	Complete    bool       `protobuf:"varint,14,opt,name=complete,proto3" json:"complete,omitempty"`                         // false if the inventory is incomplete because the guardian did not respond
+	Deltas      bool       `protobuf:"varint,60,opt,name=deltas,proto3" json:"deltas,omitempty"`                             // true if the agent accepts assignment deltas
+	ResumeToken []byte     `protobuf:"bytes,61,opt,name=resume_token,json=resumeToken,proto3" json:"resume_token,omitempty"` // of the last assignment; the first one of this stream may be a delta from it
 	// Identifies the data directory and the current boot of its host. It stays the same when
 	// the agent restarts, and differs between an agent and a copy of it.
 	BootId          string            `protobuf:"bytes,70,opt,name=boot_id,json=bootId,proto3" json:"boot_id,omitempty"`
@@ -6481,6 +6482,13 @@ func (x *Hello) GetDeltas() bool {
 		return x.Deltas
 	}
 	return false
+}
+
+func (x *Hello) GetResumeToken() []byte {
+	if x != nil {
+		return x.ResumeToken
+	}
+	return nil
 }
 
 func (x *Hello) GetBootId() string {
@@ -6616,6 +6624,8 @@ type Report struct {
 	StoppedByShutdown []string               `protobuf:"bytes,321,rep,name=stopped_by_shutdown,json=stoppedByShutdown,proto3" json:"stopped_by_shutdown,omitempty"` // resources that have not run since the host's last shutdown
 	Forecasts         *ForecastReport        `protobuf:"bytes,330,opt,name=forecasts,proto3" json:"forecasts,omitempty"`                                            // sent at the start of a stream, after a change, and every 5 minutes
 	Usage             *NodeUsage             `protobuf:"bytes,400,opt,name=usage,proto3" json:"usage,omitempty"`                                                    // sent every 15 seconds
+	Heartbeat         *Heartbeat             `protobuf:"bytes,8,opt,name=heartbeat,proto3" json:"heartbeat,omitempty"`                                              // only after ReportAck.incremental; applies after evidence and observed
+	RouteSummary      *RouteSummary          `protobuf:"bytes,9,opt,name=route_summary,json=routeSummary,proto3" json:"route_summary,omitempty"`                    // if it is unset, routers lists every route of the node
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -6744,6 +6754,20 @@ func (x *Report) GetForecasts() *ForecastReport {
 func (x *Report) GetUsage() *NodeUsage {
 	if x != nil {
 		return x.Usage
+	}
+	return nil
+}
+
+func (x *Report) GetHeartbeat() *Heartbeat {
+	if x != nil {
+		return x.Heartbeat
+	}
+	return nil
+}
+
+func (x *Report) GetRouteSummary() *RouteSummary {
+	if x != nil {
+		return x.RouteSummary
 	}
 	return nil
 }
@@ -7117,8 +7141,9 @@ type Assignment struct {
 	Keep        []string               `protobuf:"bytes,10,rep,name=keep,proto3" json:"keep,omitempty"`         // groups in recovery, for which the node keeps its previous assignment
 	Servers     []string               `protobuf:"bytes,11,rep,name=servers,proto3" json:"servers,omitempty"`   // host:port of all current servers
 	// If changed_groups is not empty, the message is a delta. It replaces only the entries
-	// of these groups in the previous assignment of the same stream.
+	// of these groups in the previous assignment of the same stream, or in that of Hello.resume_token.
 	ChangedGroups      []string `protobuf:"bytes,60,rep,name=changed_groups,json=changedGroups,proto3" json:"changed_groups,omitempty"`
+	ResumeToken        []byte   `protobuf:"bytes,61,opt,name=resume_token,json=resumeToken,proto3" json:"resume_token,omitempty"`                        // opaque; identifies the content of the assignment to any leader
 	CrossSite          []string `protobuf:"bytes,230,rep,name=cross_site,json=crossSite,proto3" json:"cross_site,omitempty"`                             // groups that the federation log manages
 	FederationCa       []byte   `protobuf:"bytes,231,opt,name=federation_ca,json=federationCa,proto3" json:"federation_ca,omitempty"`                    // PEM trust bundles of all datacenters
 	FederationRevision uint64   `protobuf:"varint,232,opt,name=federation_revision,json=federationRevision,proto3" json:"federation_revision,omitempty"` // stored by the agent: revision of the cross-site part
@@ -7222,6 +7247,13 @@ func (x *Assignment) GetServers() []string {
 func (x *Assignment) GetChangedGroups() []string {
 	if x != nil {
 		return x.ChangedGroups
+	}
+	return nil
+}
+
+func (x *Assignment) GetResumeToken() []byte {
+	if x != nil {
+		return x.ResumeToken
 	}
 	return nil
 }
@@ -7677,6 +7709,7 @@ type ReportAck struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	Seq             uint64                 `protobuf:"varint,1,opt,name=seq,proto3" json:"seq,omitempty"`
 	Term            uint64                 `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"`
+	Incremental     bool                   `protobuf:"varint,3,opt,name=incremental,proto3" json:"incremental,omitempty"`                                 // the leader accepts Report.heartbeat and Report.route_summary
 	Scores          []*EndpointScore       `protobuf:"bytes,40,rep,name=scores,proto3" json:"scores,omitempty"`                                           // scores above policy.clear, for the reported adaptive routes
 	Near            []*NearShares          `protobuf:"bytes,41,rep,name=near,proto3" json:"near,omitempty"`                                               // locality shares for the reported routes; other routes use plain weights
 	KeysVersion     uint64                 `protobuf:"varint,220,opt,name=keys_version,json=keysVersion,proto3" json:"keys_version,omitempty"`            // If the agent has another version, it calls Security.SyncKeys.
@@ -7729,6 +7762,13 @@ func (x *ReportAck) GetTerm() uint64 {
 		return x.Term
 	}
 	return 0
+}
+
+func (x *ReportAck) GetIncremental() bool {
+	if x != nil {
+		return x.Incremental
+	}
+	return false
 }
 
 func (x *ReportAck) GetScores() []*EndpointScore {
@@ -8779,7 +8819,7 @@ var File_forestall_v1_forestall_proto protoreflect.FileDescriptor
 
 const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\n" +
-	"\x1cforestall/v1/forestall.proto\x12\fforestall.v1\x1a\x1bforestall/v1/forecast.proto\x1a\x18forestall/v1/types.proto\x1a\x1bforestall/v1/watchdog.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x13\n" +
+	"\x1cforestall/v1/forestall.proto\x12\fforestall.v1\x1a\x1bforestall/v1/forecast.proto\x1a\x1cforestall/v1/heartbeat.proto\x1a\x18forestall/v1/types.proto\x1a\x1bforestall/v1/watchdog.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x13\n" +
 	"\x11GetMetricsRequest\"(\n" +
 	"\x12GetMetricsResponse\x12\x12\n" +
 	"\x04text\x18\x01 \x01(\fR\x04text\"3\n" +
@@ -9246,7 +9286,7 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x05hello\x18\x01 \x01(\v2\x13.forestall.v1.HelloH\x00R\x05hello\x12.\n" +
 	"\x06report\x18\x02 \x01(\v2\x14.forestall.v1.ReportH\x00R\x06report\x12.\n" +
 	"\x04task\x18\x03 \x01(\v2\x18.forestall.v1.TaskUpdateH\x00R\x04taskB\x06\n" +
-	"\x04item\"\xfe\x05\n" +
+	"\x04item\"\xa1\x06\n" +
 	"\x05Hello\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x1f\n" +
@@ -9261,7 +9301,8 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\aaddress\x18\f \x01(\tR\aaddress\x12\x14\n" +
 	"\x05slots\x18\r \x01(\x05R\x05slots\x12\x1a\n" +
 	"\bcomplete\x18\x0e \x01(\bR\bcomplete\x12\x16\n" +
-	"\x06deltas\x18< \x01(\bR\x06deltas\x12\x17\n" +
+	"\x06deltas\x18< \x01(\bR\x06deltas\x12!\n" +
+	"\fresume_token\x18= \x01(\fR\vresumeToken\x12\x17\n" +
 	"\aboot_id\x18F \x01(\tR\x06bootId\x12\x12\n" +
 	"\x04copy\x18G \x01(\bR\x04copy\x12\x16\n" +
 	"\x06gossip\x18H \x01(\tR\x06gossip\x127\n" +
@@ -9280,7 +9321,7 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\aHolding\x122\n" +
 	"\bresource\x18\x01 \x01(\v2\x16.forestall.v1.ResourceR\bresource\x12\x12\n" +
 	"\x04spec\x18\x02 \x01(\fR\x04spec\x12\x16\n" +
-	"\x06writes\x18\x03 \x01(\x04R\x06writes\"\xdc\x04\n" +
+	"\x06writes\x18\x03 \x01(\x04R\x06writes\"\xd4\x05\n" +
 	"\x06Report\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12*\n" +
 	"\x02at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x122\n" +
@@ -9297,7 +9338,9 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\rshutting_down\x18\xc0\x02 \x01(\bR\fshuttingDown\x12/\n" +
 	"\x13stopped_by_shutdown\x18\xc1\x02 \x03(\tR\x11stoppedByShutdown\x12;\n" +
 	"\tforecasts\x18\xca\x02 \x01(\v2\x1c.forestall.v1.ForecastReportR\tforecasts\x12.\n" +
-	"\x05usage\x18\x90\x03 \x01(\v2\x17.forestall.v1.NodeUsageR\x05usage\"\xb1\x03\n" +
+	"\x05usage\x18\x90\x03 \x01(\v2\x17.forestall.v1.NodeUsageR\x05usage\x125\n" +
+	"\theartbeat\x18\b \x01(\v2\x17.forestall.v1.HeartbeatR\theartbeat\x12?\n" +
+	"\rroute_summary\x18\t \x01(\v2\x1a.forestall.v1.RouteSummaryR\frouteSummary\"\xb1\x03\n" +
 	"\n" +
 	"TaskUpdate\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
@@ -9329,7 +9372,7 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\n" +
 	"cross_site\x18\xe6\x01 \x01(\v2\x18.forestall.v1.AssignmentH\x00R\tcrossSite\x12?\n" +
 	"\fvalid_epochs\x18\xf0\x01 \x01(\v2\x19.forestall.v1.ValidEpochsH\x00R\vvalidEpochsB\x06\n" +
-	"\x04item\"\x82\x04\n" +
+	"\x04item\"\xa5\x04\n" +
 	"\n" +
 	"Assignment\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12<\n" +
@@ -9342,7 +9385,8 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x04keep\x18\n" +
 	" \x03(\tR\x04keep\x12\x18\n" +
 	"\aservers\x18\v \x03(\tR\aservers\x12%\n" +
-	"\x0echanged_groups\x18< \x03(\tR\rchangedGroups\x12\x1e\n" +
+	"\x0echanged_groups\x18< \x03(\tR\rchangedGroups\x12!\n" +
+	"\fresume_token\x18= \x01(\fR\vresumeToken\x12\x1e\n" +
 	"\n" +
 	"cross_site\x18\xe6\x01 \x03(\tR\tcrossSite\x12$\n" +
 	"\rfederation_ca\x18\xe7\x01 \x01(\fR\ffederationCa\x120\n" +
@@ -9386,10 +9430,11 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x02vm\x18\xb4\x01 \x01(\v2\x14.forestall.v1.VMTaskR\x02vm\x12\x17\n" +
 	"\x06signal\x18\xfa\x01 \x01(\tR\x06signal\x124\n" +
 	"\x06target\x18\xe8\x02 \x01(\v2\x1b.forestall.v1.RestoreTargetR\x06target\x12\x1c\n" +
-	"\tlog_query\x18\xa4\x03 \x01(\tR\blogQuery\"\xb3\x02\n" +
+	"\tlog_query\x18\xa4\x03 \x01(\tR\blogQuery\"\xd5\x02\n" +
 	"\tReportAck\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x12\n" +
-	"\x04term\x18\x02 \x01(\x04R\x04term\x123\n" +
+	"\x04term\x18\x02 \x01(\x04R\x04term\x12 \n" +
+	"\vincremental\x18\x03 \x01(\bR\vincremental\x123\n" +
 	"\x06scores\x18( \x03(\v2\x1b.forestall.v1.EndpointScoreR\x06scores\x12,\n" +
 	"\x04near\x18) \x03(\v2\x18.forestall.v1.NearSharesR\x04near\x12\"\n" +
 	"\fkeys_version\x18\xdc\x01 \x01(\x04R\vkeysVersion\x12\x15\n" +
@@ -9738,14 +9783,16 @@ var file_forestall_v1_forestall_proto_goTypes = []any{
 	(*HostReport)(nil),                 // 164: forestall.v1.HostReport
 	(*ForecastReport)(nil),             // 165: forestall.v1.ForecastReport
 	(*NodeUsage)(nil),                  // 166: forestall.v1.NodeUsage
-	(*Position)(nil),                   // 167: forestall.v1.Position
-	(*Route)(nil),                      // 168: forestall.v1.Route
-	(*Synchrony)(nil),                  // 169: forestall.v1.Synchrony
-	(*VMTask)(nil),                     // 170: forestall.v1.VMTask
-	(*WatchdogRequest)(nil),            // 171: forestall.v1.WatchdogRequest
-	(*WatchdogResponse)(nil),           // 172: forestall.v1.WatchdogResponse
-	(*ReleaseWatchdogRequest)(nil),     // 173: forestall.v1.ReleaseWatchdogRequest
-	(*ReleaseWatchdogResponse)(nil),    // 174: forestall.v1.ReleaseWatchdogResponse
+	(*Heartbeat)(nil),                  // 167: forestall.v1.Heartbeat
+	(*RouteSummary)(nil),               // 168: forestall.v1.RouteSummary
+	(*Position)(nil),                   // 169: forestall.v1.Position
+	(*Route)(nil),                      // 170: forestall.v1.Route
+	(*Synchrony)(nil),                  // 171: forestall.v1.Synchrony
+	(*VMTask)(nil),                     // 172: forestall.v1.VMTask
+	(*WatchdogRequest)(nil),            // 173: forestall.v1.WatchdogRequest
+	(*WatchdogResponse)(nil),           // 174: forestall.v1.WatchdogResponse
+	(*ReleaseWatchdogRequest)(nil),     // 175: forestall.v1.ReleaseWatchdogRequest
+	(*ReleaseWatchdogResponse)(nil),    // 176: forestall.v1.ReleaseWatchdogResponse
 }
 var file_forestall_v1_forestall_proto_depIdxs = []int32{
 	134, // 0: forestall.v1.GetReplicationResponse.observed:type_name -> forestall.v1.Observed
@@ -9841,153 +9888,155 @@ var file_forestall_v1_forestall_proto_depIdxs = []int32{
 	164, // 90: forestall.v1.Report.host:type_name -> forestall.v1.HostReport
 	165, // 91: forestall.v1.Report.forecasts:type_name -> forestall.v1.ForecastReport
 	166, // 92: forestall.v1.Report.usage:type_name -> forestall.v1.NodeUsage
-	135, // 93: forestall.v1.TaskUpdate.took:type_name -> google.protobuf.Duration
-	167, // 94: forestall.v1.TaskUpdate.position:type_name -> forestall.v1.Position
-	106, // 95: forestall.v1.TaskUpdate.takeover:type_name -> forestall.v1.TakeoverFindings
-	108, // 96: forestall.v1.ConnectResponse.assignment:type_name -> forestall.v1.Assignment
-	112, // 97: forestall.v1.ConnectResponse.task:type_name -> forestall.v1.Task
-	113, // 98: forestall.v1.ConnectResponse.ack:type_name -> forestall.v1.ReportAck
-	119, // 99: forestall.v1.ConnectResponse.redirect:type_name -> forestall.v1.Redirect
-	108, // 100: forestall.v1.ConnectResponse.cross_site:type_name -> forestall.v1.Assignment
-	115, // 101: forestall.v1.ConnectResponse.valid_epochs:type_name -> forestall.v1.ValidEpochs
-	111, // 102: forestall.v1.Assignment.resources:type_name -> forestall.v1.AssignedResource
-	168, // 103: forestall.v1.Assignment.routes:type_name -> forestall.v1.Route
-	135, // 104: forestall.v1.Assignment.evidence_ttl:type_name -> google.protobuf.Duration
-	109, // 105: forestall.v1.Assignment.members:type_name -> forestall.v1.Member
-	110, // 106: forestall.v1.Member.copies:type_name -> forestall.v1.DatabaseCopy
-	148, // 107: forestall.v1.AssignedResource.resource:type_name -> forestall.v1.Resource
-	135, // 108: forestall.v1.Task.timeout:type_name -> google.protobuf.Duration
-	167, // 109: forestall.v1.Task.min_position:type_name -> forestall.v1.Position
-	169, // 110: forestall.v1.Task.sync:type_name -> forestall.v1.Synchrony
-	170, // 111: forestall.v1.Task.vm:type_name -> forestall.v1.VMTask
-	150, // 112: forestall.v1.Task.target:type_name -> forestall.v1.RestoreTarget
-	118, // 113: forestall.v1.ReportAck.scores:type_name -> forestall.v1.EndpointScore
-	117, // 114: forestall.v1.ReportAck.near:type_name -> forestall.v1.NearShares
-	114, // 115: forestall.v1.ReportAck.hand_overs:type_name -> forestall.v1.HandOver
-	116, // 116: forestall.v1.ValidEpochs.epochs:type_name -> forestall.v1.ValidEpoch
-	135, // 117: forestall.v1.ValidEpoch.ttl:type_name -> google.protobuf.Duration
-	133, // 118: forestall.v1.NearShares.shares:type_name -> forestall.v1.NearShares.SharesEntry
-	171, // 119: forestall.v1.RenewRequest.watchdog:type_name -> forestall.v1.WatchdogRequest
-	135, // 120: forestall.v1.RenewResponse.ttl:type_name -> google.protobuf.Duration
-	109, // 121: forestall.v1.RenewResponse.members:type_name -> forestall.v1.Member
-	172, // 122: forestall.v1.RenewResponse.watchdog:type_name -> forestall.v1.WatchdogResponse
-	135, // 123: forestall.v1.PromiseRequest.ttl:type_name -> google.protobuf.Duration
-	135, // 124: forestall.v1.StandsResponse.left:type_name -> google.protobuf.Duration
-	5,   // 125: forestall.v1.ControlPlane.GetStatus:input_type -> forestall.v1.GetStatusRequest
-	8,   // 126: forestall.v1.ControlPlane.ListEnvironments:input_type -> forestall.v1.ListEnvironmentsRequest
-	10,  // 127: forestall.v1.ControlPlane.ApplyEnvironment:input_type -> forestall.v1.ApplyEnvironmentRequest
-	12,  // 128: forestall.v1.ControlPlane.DeleteEnvironment:input_type -> forestall.v1.DeleteEnvironmentRequest
-	14,  // 129: forestall.v1.ControlPlane.ListGroups:input_type -> forestall.v1.ListGroupsRequest
-	16,  // 130: forestall.v1.ControlPlane.GetGroup:input_type -> forestall.v1.GetGroupRequest
-	18,  // 131: forestall.v1.ControlPlane.ApplyGroup:input_type -> forestall.v1.ApplyGroupRequest
-	20,  // 132: forestall.v1.ControlPlane.DeleteGroup:input_type -> forestall.v1.DeleteGroupRequest
-	22,  // 133: forestall.v1.ControlPlane.StartOperation:input_type -> forestall.v1.StartOperationRequest
-	24,  // 134: forestall.v1.ControlPlane.ListOperations:input_type -> forestall.v1.ListOperationsRequest
-	26,  // 135: forestall.v1.ControlPlane.GetOperation:input_type -> forestall.v1.GetOperationRequest
-	28,  // 136: forestall.v1.ControlPlane.ApproveOperation:input_type -> forestall.v1.ApproveOperationRequest
-	30,  // 137: forestall.v1.ControlPlane.PauseOperation:input_type -> forestall.v1.PauseOperationRequest
-	32,  // 138: forestall.v1.ControlPlane.CancelOperation:input_type -> forestall.v1.CancelOperationRequest
-	34,  // 139: forestall.v1.ControlPlane.MarkOutcome:input_type -> forestall.v1.MarkOutcomeRequest
-	36,  // 140: forestall.v1.ControlPlane.ListModels:input_type -> forestall.v1.ListModelsRequest
-	38,  // 141: forestall.v1.ControlPlane.GetModel:input_type -> forestall.v1.GetModelRequest
-	40,  // 142: forestall.v1.ControlPlane.AddModel:input_type -> forestall.v1.AddModelRequest
-	42,  // 143: forestall.v1.ControlPlane.PromoteModel:input_type -> forestall.v1.PromoteModelRequest
-	44,  // 144: forestall.v1.ControlPlane.DemoteModel:input_type -> forestall.v1.DemoteModelRequest
-	46,  // 145: forestall.v1.ControlPlane.ListResources:input_type -> forestall.v1.ListResourcesRequest
-	48,  // 146: forestall.v1.ControlPlane.GetResource:input_type -> forestall.v1.GetResourceRequest
-	50,  // 147: forestall.v1.ControlPlane.ListNodes:input_type -> forestall.v1.ListNodesRequest
-	52,  // 148: forestall.v1.ControlPlane.GetNode:input_type -> forestall.v1.GetNodeRequest
-	54,  // 149: forestall.v1.ControlPlane.RemoveNode:input_type -> forestall.v1.RemoveNodeRequest
-	56,  // 150: forestall.v1.ControlPlane.ListServers:input_type -> forestall.v1.ListServersRequest
-	58,  // 151: forestall.v1.ControlPlane.RemoveServer:input_type -> forestall.v1.RemoveServerRequest
-	60,  // 152: forestall.v1.ControlPlane.TransferLeadership:input_type -> forestall.v1.TransferLeadershipRequest
-	62,  // 153: forestall.v1.ControlPlane.Plan:input_type -> forestall.v1.PlanRequest
-	64,  // 154: forestall.v1.ControlPlane.Explain:input_type -> forestall.v1.ExplainRequest
-	66,  // 155: forestall.v1.ControlPlane.ListDecisions:input_type -> forestall.v1.ListDecisionsRequest
-	68,  // 156: forestall.v1.ControlPlane.ListHolds:input_type -> forestall.v1.ListHoldsRequest
-	70,  // 157: forestall.v1.ControlPlane.SetHold:input_type -> forestall.v1.SetHoldRequest
-	72,  // 158: forestall.v1.ControlPlane.LiftHold:input_type -> forestall.v1.LiftHoldRequest
-	74,  // 159: forestall.v1.ControlPlane.ClearStorm:input_type -> forestall.v1.ClearStormRequest
-	76,  // 160: forestall.v1.ControlPlane.CreateToken:input_type -> forestall.v1.CreateTokenRequest
-	78,  // 161: forestall.v1.ControlPlane.ListTokens:input_type -> forestall.v1.ListTokensRequest
-	80,  // 162: forestall.v1.ControlPlane.RevokeToken:input_type -> forestall.v1.RevokeTokenRequest
-	95,  // 163: forestall.v1.ControlPlane.ListEvents:input_type -> forestall.v1.ListEventsRequest
-	82,  // 164: forestall.v1.ControlPlane.SaveSnapshot:input_type -> forestall.v1.SaveSnapshotRequest
-	84,  // 165: forestall.v1.ControlPlane.StageSnapshot:input_type -> forestall.v1.StageSnapshotRequest
-	86,  // 166: forestall.v1.ControlPlane.RestoreSnapshot:input_type -> forestall.v1.RestoreSnapshotRequest
-	90,  // 167: forestall.v1.ControlPlane.AcceptGroup:input_type -> forestall.v1.AcceptGroupRequest
-	93,  // 168: forestall.v1.ControlPlane.WaiveNode:input_type -> forestall.v1.WaiveNodeRequest
-	97,  // 169: forestall.v1.ControlPlane.Watch:input_type -> forestall.v1.WatchRequest
-	99,  // 170: forestall.v1.Enrollment.Enroll:input_type -> forestall.v1.EnrollRequest
-	101, // 171: forestall.v1.AgentLink.Connect:input_type -> forestall.v1.ConnectRequest
-	120, // 172: forestall.v1.AgentLink.Renew:input_type -> forestall.v1.RenewRequest
-	122, // 173: forestall.v1.AgentPeer.Promise:input_type -> forestall.v1.PromiseRequest
-	124, // 174: forestall.v1.AgentPeer.Acquit:input_type -> forestall.v1.AcquitRequest
-	128, // 175: forestall.v1.AgentPeer.Stands:input_type -> forestall.v1.StandsRequest
-	126, // 176: forestall.v1.AgentPeer.BreakGlass:input_type -> forestall.v1.BreakGlassRequest
-	3,   // 177: forestall.v1.AgentPeer.GetReplication:input_type -> forestall.v1.GetReplicationRequest
-	173, // 178: forestall.v1.AgentPeer.ReleaseWatchdog:input_type -> forestall.v1.ReleaseWatchdogRequest
-	1,   // 179: forestall.v1.AgentPeer.GetMetrics:input_type -> forestall.v1.GetMetricsRequest
-	6,   // 180: forestall.v1.ControlPlane.GetStatus:output_type -> forestall.v1.GetStatusResponse
-	9,   // 181: forestall.v1.ControlPlane.ListEnvironments:output_type -> forestall.v1.ListEnvironmentsResponse
-	11,  // 182: forestall.v1.ControlPlane.ApplyEnvironment:output_type -> forestall.v1.ApplyEnvironmentResponse
-	13,  // 183: forestall.v1.ControlPlane.DeleteEnvironment:output_type -> forestall.v1.DeleteEnvironmentResponse
-	15,  // 184: forestall.v1.ControlPlane.ListGroups:output_type -> forestall.v1.ListGroupsResponse
-	17,  // 185: forestall.v1.ControlPlane.GetGroup:output_type -> forestall.v1.GetGroupResponse
-	19,  // 186: forestall.v1.ControlPlane.ApplyGroup:output_type -> forestall.v1.ApplyGroupResponse
-	21,  // 187: forestall.v1.ControlPlane.DeleteGroup:output_type -> forestall.v1.DeleteGroupResponse
-	23,  // 188: forestall.v1.ControlPlane.StartOperation:output_type -> forestall.v1.StartOperationResponse
-	25,  // 189: forestall.v1.ControlPlane.ListOperations:output_type -> forestall.v1.ListOperationsResponse
-	27,  // 190: forestall.v1.ControlPlane.GetOperation:output_type -> forestall.v1.GetOperationResponse
-	29,  // 191: forestall.v1.ControlPlane.ApproveOperation:output_type -> forestall.v1.ApproveOperationResponse
-	31,  // 192: forestall.v1.ControlPlane.PauseOperation:output_type -> forestall.v1.PauseOperationResponse
-	33,  // 193: forestall.v1.ControlPlane.CancelOperation:output_type -> forestall.v1.CancelOperationResponse
-	35,  // 194: forestall.v1.ControlPlane.MarkOutcome:output_type -> forestall.v1.MarkOutcomeResponse
-	37,  // 195: forestall.v1.ControlPlane.ListModels:output_type -> forestall.v1.ListModelsResponse
-	39,  // 196: forestall.v1.ControlPlane.GetModel:output_type -> forestall.v1.GetModelResponse
-	41,  // 197: forestall.v1.ControlPlane.AddModel:output_type -> forestall.v1.AddModelResponse
-	43,  // 198: forestall.v1.ControlPlane.PromoteModel:output_type -> forestall.v1.PromoteModelResponse
-	45,  // 199: forestall.v1.ControlPlane.DemoteModel:output_type -> forestall.v1.DemoteModelResponse
-	47,  // 200: forestall.v1.ControlPlane.ListResources:output_type -> forestall.v1.ListResourcesResponse
-	49,  // 201: forestall.v1.ControlPlane.GetResource:output_type -> forestall.v1.GetResourceResponse
-	51,  // 202: forestall.v1.ControlPlane.ListNodes:output_type -> forestall.v1.ListNodesResponse
-	53,  // 203: forestall.v1.ControlPlane.GetNode:output_type -> forestall.v1.GetNodeResponse
-	55,  // 204: forestall.v1.ControlPlane.RemoveNode:output_type -> forestall.v1.RemoveNodeResponse
-	57,  // 205: forestall.v1.ControlPlane.ListServers:output_type -> forestall.v1.ListServersResponse
-	59,  // 206: forestall.v1.ControlPlane.RemoveServer:output_type -> forestall.v1.RemoveServerResponse
-	61,  // 207: forestall.v1.ControlPlane.TransferLeadership:output_type -> forestall.v1.TransferLeadershipResponse
-	63,  // 208: forestall.v1.ControlPlane.Plan:output_type -> forestall.v1.PlanResponse
-	65,  // 209: forestall.v1.ControlPlane.Explain:output_type -> forestall.v1.ExplainResponse
-	67,  // 210: forestall.v1.ControlPlane.ListDecisions:output_type -> forestall.v1.ListDecisionsResponse
-	69,  // 211: forestall.v1.ControlPlane.ListHolds:output_type -> forestall.v1.ListHoldsResponse
-	71,  // 212: forestall.v1.ControlPlane.SetHold:output_type -> forestall.v1.SetHoldResponse
-	73,  // 213: forestall.v1.ControlPlane.LiftHold:output_type -> forestall.v1.LiftHoldResponse
-	75,  // 214: forestall.v1.ControlPlane.ClearStorm:output_type -> forestall.v1.ClearStormResponse
-	77,  // 215: forestall.v1.ControlPlane.CreateToken:output_type -> forestall.v1.CreateTokenResponse
-	79,  // 216: forestall.v1.ControlPlane.ListTokens:output_type -> forestall.v1.ListTokensResponse
-	81,  // 217: forestall.v1.ControlPlane.RevokeToken:output_type -> forestall.v1.RevokeTokenResponse
-	96,  // 218: forestall.v1.ControlPlane.ListEvents:output_type -> forestall.v1.ListEventsResponse
-	83,  // 219: forestall.v1.ControlPlane.SaveSnapshot:output_type -> forestall.v1.SaveSnapshotResponse
-	85,  // 220: forestall.v1.ControlPlane.StageSnapshot:output_type -> forestall.v1.StageSnapshotResponse
-	87,  // 221: forestall.v1.ControlPlane.RestoreSnapshot:output_type -> forestall.v1.RestoreSnapshotResponse
-	91,  // 222: forestall.v1.ControlPlane.AcceptGroup:output_type -> forestall.v1.AcceptGroupResponse
-	94,  // 223: forestall.v1.ControlPlane.WaiveNode:output_type -> forestall.v1.WaiveNodeResponse
-	98,  // 224: forestall.v1.ControlPlane.Watch:output_type -> forestall.v1.WatchResponse
-	100, // 225: forestall.v1.Enrollment.Enroll:output_type -> forestall.v1.EnrollResponse
-	107, // 226: forestall.v1.AgentLink.Connect:output_type -> forestall.v1.ConnectResponse
-	121, // 227: forestall.v1.AgentLink.Renew:output_type -> forestall.v1.RenewResponse
-	123, // 228: forestall.v1.AgentPeer.Promise:output_type -> forestall.v1.PromiseResponse
-	125, // 229: forestall.v1.AgentPeer.Acquit:output_type -> forestall.v1.AcquitResponse
-	129, // 230: forestall.v1.AgentPeer.Stands:output_type -> forestall.v1.StandsResponse
-	127, // 231: forestall.v1.AgentPeer.BreakGlass:output_type -> forestall.v1.BreakGlassResponse
-	4,   // 232: forestall.v1.AgentPeer.GetReplication:output_type -> forestall.v1.GetReplicationResponse
-	174, // 233: forestall.v1.AgentPeer.ReleaseWatchdog:output_type -> forestall.v1.ReleaseWatchdogResponse
-	2,   // 234: forestall.v1.AgentPeer.GetMetrics:output_type -> forestall.v1.GetMetricsResponse
-	180, // [180:235] is the sub-list for method output_type
-	125, // [125:180] is the sub-list for method input_type
-	125, // [125:125] is the sub-list for extension type_name
-	125, // [125:125] is the sub-list for extension extendee
-	0,   // [0:125] is the sub-list for field type_name
+	167, // 93: forestall.v1.Report.heartbeat:type_name -> forestall.v1.Heartbeat
+	168, // 94: forestall.v1.Report.route_summary:type_name -> forestall.v1.RouteSummary
+	135, // 95: forestall.v1.TaskUpdate.took:type_name -> google.protobuf.Duration
+	169, // 96: forestall.v1.TaskUpdate.position:type_name -> forestall.v1.Position
+	106, // 97: forestall.v1.TaskUpdate.takeover:type_name -> forestall.v1.TakeoverFindings
+	108, // 98: forestall.v1.ConnectResponse.assignment:type_name -> forestall.v1.Assignment
+	112, // 99: forestall.v1.ConnectResponse.task:type_name -> forestall.v1.Task
+	113, // 100: forestall.v1.ConnectResponse.ack:type_name -> forestall.v1.ReportAck
+	119, // 101: forestall.v1.ConnectResponse.redirect:type_name -> forestall.v1.Redirect
+	108, // 102: forestall.v1.ConnectResponse.cross_site:type_name -> forestall.v1.Assignment
+	115, // 103: forestall.v1.ConnectResponse.valid_epochs:type_name -> forestall.v1.ValidEpochs
+	111, // 104: forestall.v1.Assignment.resources:type_name -> forestall.v1.AssignedResource
+	170, // 105: forestall.v1.Assignment.routes:type_name -> forestall.v1.Route
+	135, // 106: forestall.v1.Assignment.evidence_ttl:type_name -> google.protobuf.Duration
+	109, // 107: forestall.v1.Assignment.members:type_name -> forestall.v1.Member
+	110, // 108: forestall.v1.Member.copies:type_name -> forestall.v1.DatabaseCopy
+	148, // 109: forestall.v1.AssignedResource.resource:type_name -> forestall.v1.Resource
+	135, // 110: forestall.v1.Task.timeout:type_name -> google.protobuf.Duration
+	169, // 111: forestall.v1.Task.min_position:type_name -> forestall.v1.Position
+	171, // 112: forestall.v1.Task.sync:type_name -> forestall.v1.Synchrony
+	172, // 113: forestall.v1.Task.vm:type_name -> forestall.v1.VMTask
+	150, // 114: forestall.v1.Task.target:type_name -> forestall.v1.RestoreTarget
+	118, // 115: forestall.v1.ReportAck.scores:type_name -> forestall.v1.EndpointScore
+	117, // 116: forestall.v1.ReportAck.near:type_name -> forestall.v1.NearShares
+	114, // 117: forestall.v1.ReportAck.hand_overs:type_name -> forestall.v1.HandOver
+	116, // 118: forestall.v1.ValidEpochs.epochs:type_name -> forestall.v1.ValidEpoch
+	135, // 119: forestall.v1.ValidEpoch.ttl:type_name -> google.protobuf.Duration
+	133, // 120: forestall.v1.NearShares.shares:type_name -> forestall.v1.NearShares.SharesEntry
+	173, // 121: forestall.v1.RenewRequest.watchdog:type_name -> forestall.v1.WatchdogRequest
+	135, // 122: forestall.v1.RenewResponse.ttl:type_name -> google.protobuf.Duration
+	109, // 123: forestall.v1.RenewResponse.members:type_name -> forestall.v1.Member
+	174, // 124: forestall.v1.RenewResponse.watchdog:type_name -> forestall.v1.WatchdogResponse
+	135, // 125: forestall.v1.PromiseRequest.ttl:type_name -> google.protobuf.Duration
+	135, // 126: forestall.v1.StandsResponse.left:type_name -> google.protobuf.Duration
+	5,   // 127: forestall.v1.ControlPlane.GetStatus:input_type -> forestall.v1.GetStatusRequest
+	8,   // 128: forestall.v1.ControlPlane.ListEnvironments:input_type -> forestall.v1.ListEnvironmentsRequest
+	10,  // 129: forestall.v1.ControlPlane.ApplyEnvironment:input_type -> forestall.v1.ApplyEnvironmentRequest
+	12,  // 130: forestall.v1.ControlPlane.DeleteEnvironment:input_type -> forestall.v1.DeleteEnvironmentRequest
+	14,  // 131: forestall.v1.ControlPlane.ListGroups:input_type -> forestall.v1.ListGroupsRequest
+	16,  // 132: forestall.v1.ControlPlane.GetGroup:input_type -> forestall.v1.GetGroupRequest
+	18,  // 133: forestall.v1.ControlPlane.ApplyGroup:input_type -> forestall.v1.ApplyGroupRequest
+	20,  // 134: forestall.v1.ControlPlane.DeleteGroup:input_type -> forestall.v1.DeleteGroupRequest
+	22,  // 135: forestall.v1.ControlPlane.StartOperation:input_type -> forestall.v1.StartOperationRequest
+	24,  // 136: forestall.v1.ControlPlane.ListOperations:input_type -> forestall.v1.ListOperationsRequest
+	26,  // 137: forestall.v1.ControlPlane.GetOperation:input_type -> forestall.v1.GetOperationRequest
+	28,  // 138: forestall.v1.ControlPlane.ApproveOperation:input_type -> forestall.v1.ApproveOperationRequest
+	30,  // 139: forestall.v1.ControlPlane.PauseOperation:input_type -> forestall.v1.PauseOperationRequest
+	32,  // 140: forestall.v1.ControlPlane.CancelOperation:input_type -> forestall.v1.CancelOperationRequest
+	34,  // 141: forestall.v1.ControlPlane.MarkOutcome:input_type -> forestall.v1.MarkOutcomeRequest
+	36,  // 142: forestall.v1.ControlPlane.ListModels:input_type -> forestall.v1.ListModelsRequest
+	38,  // 143: forestall.v1.ControlPlane.GetModel:input_type -> forestall.v1.GetModelRequest
+	40,  // 144: forestall.v1.ControlPlane.AddModel:input_type -> forestall.v1.AddModelRequest
+	42,  // 145: forestall.v1.ControlPlane.PromoteModel:input_type -> forestall.v1.PromoteModelRequest
+	44,  // 146: forestall.v1.ControlPlane.DemoteModel:input_type -> forestall.v1.DemoteModelRequest
+	46,  // 147: forestall.v1.ControlPlane.ListResources:input_type -> forestall.v1.ListResourcesRequest
+	48,  // 148: forestall.v1.ControlPlane.GetResource:input_type -> forestall.v1.GetResourceRequest
+	50,  // 149: forestall.v1.ControlPlane.ListNodes:input_type -> forestall.v1.ListNodesRequest
+	52,  // 150: forestall.v1.ControlPlane.GetNode:input_type -> forestall.v1.GetNodeRequest
+	54,  // 151: forestall.v1.ControlPlane.RemoveNode:input_type -> forestall.v1.RemoveNodeRequest
+	56,  // 152: forestall.v1.ControlPlane.ListServers:input_type -> forestall.v1.ListServersRequest
+	58,  // 153: forestall.v1.ControlPlane.RemoveServer:input_type -> forestall.v1.RemoveServerRequest
+	60,  // 154: forestall.v1.ControlPlane.TransferLeadership:input_type -> forestall.v1.TransferLeadershipRequest
+	62,  // 155: forestall.v1.ControlPlane.Plan:input_type -> forestall.v1.PlanRequest
+	64,  // 156: forestall.v1.ControlPlane.Explain:input_type -> forestall.v1.ExplainRequest
+	66,  // 157: forestall.v1.ControlPlane.ListDecisions:input_type -> forestall.v1.ListDecisionsRequest
+	68,  // 158: forestall.v1.ControlPlane.ListHolds:input_type -> forestall.v1.ListHoldsRequest
+	70,  // 159: forestall.v1.ControlPlane.SetHold:input_type -> forestall.v1.SetHoldRequest
+	72,  // 160: forestall.v1.ControlPlane.LiftHold:input_type -> forestall.v1.LiftHoldRequest
+	74,  // 161: forestall.v1.ControlPlane.ClearStorm:input_type -> forestall.v1.ClearStormRequest
+	76,  // 162: forestall.v1.ControlPlane.CreateToken:input_type -> forestall.v1.CreateTokenRequest
+	78,  // 163: forestall.v1.ControlPlane.ListTokens:input_type -> forestall.v1.ListTokensRequest
+	80,  // 164: forestall.v1.ControlPlane.RevokeToken:input_type -> forestall.v1.RevokeTokenRequest
+	95,  // 165: forestall.v1.ControlPlane.ListEvents:input_type -> forestall.v1.ListEventsRequest
+	82,  // 166: forestall.v1.ControlPlane.SaveSnapshot:input_type -> forestall.v1.SaveSnapshotRequest
+	84,  // 167: forestall.v1.ControlPlane.StageSnapshot:input_type -> forestall.v1.StageSnapshotRequest
+	86,  // 168: forestall.v1.ControlPlane.RestoreSnapshot:input_type -> forestall.v1.RestoreSnapshotRequest
+	90,  // 169: forestall.v1.ControlPlane.AcceptGroup:input_type -> forestall.v1.AcceptGroupRequest
+	93,  // 170: forestall.v1.ControlPlane.WaiveNode:input_type -> forestall.v1.WaiveNodeRequest
+	97,  // 171: forestall.v1.ControlPlane.Watch:input_type -> forestall.v1.WatchRequest
+	99,  // 172: forestall.v1.Enrollment.Enroll:input_type -> forestall.v1.EnrollRequest
+	101, // 173: forestall.v1.AgentLink.Connect:input_type -> forestall.v1.ConnectRequest
+	120, // 174: forestall.v1.AgentLink.Renew:input_type -> forestall.v1.RenewRequest
+	122, // 175: forestall.v1.AgentPeer.Promise:input_type -> forestall.v1.PromiseRequest
+	124, // 176: forestall.v1.AgentPeer.Acquit:input_type -> forestall.v1.AcquitRequest
+	128, // 177: forestall.v1.AgentPeer.Stands:input_type -> forestall.v1.StandsRequest
+	126, // 178: forestall.v1.AgentPeer.BreakGlass:input_type -> forestall.v1.BreakGlassRequest
+	3,   // 179: forestall.v1.AgentPeer.GetReplication:input_type -> forestall.v1.GetReplicationRequest
+	175, // 180: forestall.v1.AgentPeer.ReleaseWatchdog:input_type -> forestall.v1.ReleaseWatchdogRequest
+	1,   // 181: forestall.v1.AgentPeer.GetMetrics:input_type -> forestall.v1.GetMetricsRequest
+	6,   // 182: forestall.v1.ControlPlane.GetStatus:output_type -> forestall.v1.GetStatusResponse
+	9,   // 183: forestall.v1.ControlPlane.ListEnvironments:output_type -> forestall.v1.ListEnvironmentsResponse
+	11,  // 184: forestall.v1.ControlPlane.ApplyEnvironment:output_type -> forestall.v1.ApplyEnvironmentResponse
+	13,  // 185: forestall.v1.ControlPlane.DeleteEnvironment:output_type -> forestall.v1.DeleteEnvironmentResponse
+	15,  // 186: forestall.v1.ControlPlane.ListGroups:output_type -> forestall.v1.ListGroupsResponse
+	17,  // 187: forestall.v1.ControlPlane.GetGroup:output_type -> forestall.v1.GetGroupResponse
+	19,  // 188: forestall.v1.ControlPlane.ApplyGroup:output_type -> forestall.v1.ApplyGroupResponse
+	21,  // 189: forestall.v1.ControlPlane.DeleteGroup:output_type -> forestall.v1.DeleteGroupResponse
+	23,  // 190: forestall.v1.ControlPlane.StartOperation:output_type -> forestall.v1.StartOperationResponse
+	25,  // 191: forestall.v1.ControlPlane.ListOperations:output_type -> forestall.v1.ListOperationsResponse
+	27,  // 192: forestall.v1.ControlPlane.GetOperation:output_type -> forestall.v1.GetOperationResponse
+	29,  // 193: forestall.v1.ControlPlane.ApproveOperation:output_type -> forestall.v1.ApproveOperationResponse
+	31,  // 194: forestall.v1.ControlPlane.PauseOperation:output_type -> forestall.v1.PauseOperationResponse
+	33,  // 195: forestall.v1.ControlPlane.CancelOperation:output_type -> forestall.v1.CancelOperationResponse
+	35,  // 196: forestall.v1.ControlPlane.MarkOutcome:output_type -> forestall.v1.MarkOutcomeResponse
+	37,  // 197: forestall.v1.ControlPlane.ListModels:output_type -> forestall.v1.ListModelsResponse
+	39,  // 198: forestall.v1.ControlPlane.GetModel:output_type -> forestall.v1.GetModelResponse
+	41,  // 199: forestall.v1.ControlPlane.AddModel:output_type -> forestall.v1.AddModelResponse
+	43,  // 200: forestall.v1.ControlPlane.PromoteModel:output_type -> forestall.v1.PromoteModelResponse
+	45,  // 201: forestall.v1.ControlPlane.DemoteModel:output_type -> forestall.v1.DemoteModelResponse
+	47,  // 202: forestall.v1.ControlPlane.ListResources:output_type -> forestall.v1.ListResourcesResponse
+	49,  // 203: forestall.v1.ControlPlane.GetResource:output_type -> forestall.v1.GetResourceResponse
+	51,  // 204: forestall.v1.ControlPlane.ListNodes:output_type -> forestall.v1.ListNodesResponse
+	53,  // 205: forestall.v1.ControlPlane.GetNode:output_type -> forestall.v1.GetNodeResponse
+	55,  // 206: forestall.v1.ControlPlane.RemoveNode:output_type -> forestall.v1.RemoveNodeResponse
+	57,  // 207: forestall.v1.ControlPlane.ListServers:output_type -> forestall.v1.ListServersResponse
+	59,  // 208: forestall.v1.ControlPlane.RemoveServer:output_type -> forestall.v1.RemoveServerResponse
+	61,  // 209: forestall.v1.ControlPlane.TransferLeadership:output_type -> forestall.v1.TransferLeadershipResponse
+	63,  // 210: forestall.v1.ControlPlane.Plan:output_type -> forestall.v1.PlanResponse
+	65,  // 211: forestall.v1.ControlPlane.Explain:output_type -> forestall.v1.ExplainResponse
+	67,  // 212: forestall.v1.ControlPlane.ListDecisions:output_type -> forestall.v1.ListDecisionsResponse
+	69,  // 213: forestall.v1.ControlPlane.ListHolds:output_type -> forestall.v1.ListHoldsResponse
+	71,  // 214: forestall.v1.ControlPlane.SetHold:output_type -> forestall.v1.SetHoldResponse
+	73,  // 215: forestall.v1.ControlPlane.LiftHold:output_type -> forestall.v1.LiftHoldResponse
+	75,  // 216: forestall.v1.ControlPlane.ClearStorm:output_type -> forestall.v1.ClearStormResponse
+	77,  // 217: forestall.v1.ControlPlane.CreateToken:output_type -> forestall.v1.CreateTokenResponse
+	79,  // 218: forestall.v1.ControlPlane.ListTokens:output_type -> forestall.v1.ListTokensResponse
+	81,  // 219: forestall.v1.ControlPlane.RevokeToken:output_type -> forestall.v1.RevokeTokenResponse
+	96,  // 220: forestall.v1.ControlPlane.ListEvents:output_type -> forestall.v1.ListEventsResponse
+	83,  // 221: forestall.v1.ControlPlane.SaveSnapshot:output_type -> forestall.v1.SaveSnapshotResponse
+	85,  // 222: forestall.v1.ControlPlane.StageSnapshot:output_type -> forestall.v1.StageSnapshotResponse
+	87,  // 223: forestall.v1.ControlPlane.RestoreSnapshot:output_type -> forestall.v1.RestoreSnapshotResponse
+	91,  // 224: forestall.v1.ControlPlane.AcceptGroup:output_type -> forestall.v1.AcceptGroupResponse
+	94,  // 225: forestall.v1.ControlPlane.WaiveNode:output_type -> forestall.v1.WaiveNodeResponse
+	98,  // 226: forestall.v1.ControlPlane.Watch:output_type -> forestall.v1.WatchResponse
+	100, // 227: forestall.v1.Enrollment.Enroll:output_type -> forestall.v1.EnrollResponse
+	107, // 228: forestall.v1.AgentLink.Connect:output_type -> forestall.v1.ConnectResponse
+	121, // 229: forestall.v1.AgentLink.Renew:output_type -> forestall.v1.RenewResponse
+	123, // 230: forestall.v1.AgentPeer.Promise:output_type -> forestall.v1.PromiseResponse
+	125, // 231: forestall.v1.AgentPeer.Acquit:output_type -> forestall.v1.AcquitResponse
+	129, // 232: forestall.v1.AgentPeer.Stands:output_type -> forestall.v1.StandsResponse
+	127, // 233: forestall.v1.AgentPeer.BreakGlass:output_type -> forestall.v1.BreakGlassResponse
+	4,   // 234: forestall.v1.AgentPeer.GetReplication:output_type -> forestall.v1.GetReplicationResponse
+	176, // 235: forestall.v1.AgentPeer.ReleaseWatchdog:output_type -> forestall.v1.ReleaseWatchdogResponse
+	2,   // 236: forestall.v1.AgentPeer.GetMetrics:output_type -> forestall.v1.GetMetricsResponse
+	182, // [182:237] is the sub-list for method output_type
+	127, // [127:182] is the sub-list for method input_type
+	127, // [127:127] is the sub-list for extension type_name
+	127, // [127:127] is the sub-list for extension extendee
+	0,   // [0:127] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_forestall_proto_init() }
@@ -9996,6 +10045,7 @@ func file_forestall_v1_forestall_proto_init() {
 		return
 	}
 	file_forestall_v1_forecast_proto_init()
+	file_forestall_v1_heartbeat_proto_init()
 	file_forestall_v1_types_proto_init()
 	file_forestall_v1_watchdog_proto_init()
 	file_forestall_v1_forestall_proto_msgTypes[5].OneofWrappers = []any{}

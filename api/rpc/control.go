@@ -224,10 +224,20 @@ func (v statusView) group(g forestall.Group) (*forestallpb.Group, error) {
 	return out, err
 }
 
+// allRouters includes the routers without traffic, which Live.Routers may omit.
+func allRouters(live Live, spec forestall.GroupSpec) map[forestall.NodeID]forestall.RouterStatus {
+	if l, ok := live.(interface {
+		AllRouters(forestall.GroupSpec) map[forestall.NodeID]forestall.RouterStatus
+	}); ok {
+		return l.AllRouters(spec)
+	}
+	return live.Routers(spec.ID)
+}
+
 // offeredBy returns the connected nodes whose router serves the group's current route.
 func offeredBy(live Live, g forestall.Group) []string {
 	var out []string
-	for node, st := range live.Routers(g.Spec.ID) {
+	for node, st := range allRouters(live, g.Spec) {
 		if st.Error == "" && st.Version >= g.Route.Version && live.Node(node).Connected {
 			out = append(out, string(node))
 		}

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"math/rand/v2"
 	"net/rpc"
 	"sync"
 	"time"
@@ -15,8 +16,10 @@ import (
 // driver is the driver and the probe of a worker's agents. It forwards tasks to the
 // benchmark's fake workloads, and answers status checks from a copy of their state.
 type driver struct {
-	world *rpc.Client
-	exits sync.Map // chan struct{} by forestall.ResourceID
+	world    *rpc.Client
+	series   []drivers.Sample // see recordSeries
+	samplers sync.Map         // *func(drivers.Telemetry) by forestall.ResourceID
+	exits    sync.Map         // chan struct{} by forestall.ResourceID
 
 	mu     sync.Mutex
 	states map[forestall.GroupID]WorkloadState
@@ -75,7 +78,8 @@ func (d *driver) probe(_ context.Context, t probes.Target) probes.Result {
 	if o, _ := d.observe(t.Resource); o.Running != "yes" {
 		return probes.Result{Verdict: probes.Fail, Took: time.Millisecond, Reason: "connection refused"}
 	}
-	return probes.Result{Verdict: probes.Pass, Took: time.Millisecond, Reason: "connected in 1ms"}
+	took := time.Millisecond + rand.N(200*time.Microsecond)
+	return probes.Result{Verdict: probes.Pass, Took: took, Reason: "connected in " + took.Round(100*time.Microsecond).String()}
 }
 
 // expire is the guardians' stop function.
@@ -102,6 +106,7 @@ func (*driver) Check(forestall.GroupSpec) error { return nil }
 func (*driver) Processes(drivers.Ref) []int     { return nil }
 
 func (d *driver) Monitor(_ context.Context, ref drivers.Ref) (forestall.Observed, error) {
+	d.sample(ref.Resource)
 	return d.observe(ref.Resource)
 }
 

@@ -44,9 +44,13 @@ func groupID(i int) forestall.GroupID { return forestall.GroupID(fmt.Sprintf("g%
 
 func (f *fleet) groups() int { return 2 * f.size }
 
+// routedEverywhere returns the number of groups that keep the default of listening on every node.
+// Each change of such a route is work for all agents, which share this machine.
+func (f *fleet) routedEverywhere() int { return max(1, min(f.groups(), f.sharedRoutes/f.size)) }
+
 func (f *fleet) start(ctx context.Context) (err error) {
 	for len(f.workers)*agentsPerWorker < f.size || len(f.workers)%len(environments) != 0 {
-		worker, err := startWorker(&f.world, f.interval)
+		worker, err := startWorker(&f.world)
 		if err != nil {
 			return err
 		}
@@ -63,7 +67,7 @@ func (f *fleet) start(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	cfg := localcluster.Config{Bin: f.bin, Dir: f.serverDir, LeaseTTL: f.leaseTTL.String(), More: map[string]string{}}
+	cfg := localcluster.Config{Bin: f.bin, Dir: f.serverDir, More: map[string]string{}}
 	f.metricsOf = map[string]string{"s1": ports[0], "s2": ports[1], "s3": ports[2]}
 	for id, address := range f.metricsOf {
 		cfg.More[id] = fmt.Sprintf("metrics: %q\n", address)
@@ -139,12 +143,12 @@ func (f *fleet) stop() {
 	}
 }
 
-// spec returns group i. Every node routes group 0, and two nodes route each of the others.
+// spec returns group i. Every node routes the first groups, and two nodes route each of the others.
 func (f *fleet) spec(i int) forestall.GroupSpec {
 	s := forestall.GroupSpec{
 		Schema: forestall.SchemaGroup, ID: groupID(i), Kind: forestall.Service, WriterPolicy: forestall.Multi, Home: environments[i%3],
 		Driver: "process", Process: &forestall.ProcessSpec{Command: []string{"fake"}},
-		Probes:   []forestall.ProbeSpec{{Name: "port", Type: "tcp", Interval: forestall.Duration(f.interval)}},
+		Probes:   []forestall.ProbeSpec{{Name: "port", Type: "tcp"}},
 		Listen:   &forestall.ListenSpec{Address: fmt.Sprintf("127.0.0.1:%d", 10000+i%50000)},
 		Standbys: []forestall.StandbyRule{{Environment: environments[(i+1)%3], Tier: forestall.Hot, Count: 1}},
 		Policy:   forestall.Policy{Autonomy: forestall.Auto, DrillAge: new(forestall.Duration(0))},
@@ -153,7 +157,7 @@ func (f *fleet) spec(i int) forestall.GroupSpec {
 	if i%4 == 3 {
 		s.Kind, s.WriterPolicy = forestall.Database, forestall.Single
 	}
-	if i > 0 {
+	if i >= f.routedEverywhere() {
 		s.Listen.Nodes = []forestall.NodeID{nodeID(i % f.size), nodeID((i + 1) % f.size)}
 	}
 	return s

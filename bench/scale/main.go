@@ -3,8 +3,9 @@
 //
 // The agents run in worker processes. They use the real enrolment, mTLS streams, evidence,
 // task, lease and guardian code. Their driver, probes and router are in memory, and they
-// neither read /proc nor gossip. Each agent accounts for two groups with a hot standby,
-// and a quarter of the groups have a single writer.
+// do not gossip. Their detectors get the series that a real collector has read from this host
+// and a web service. Each agent accounts for two groups with a hot standby, and a quarter of the
+// groups have a single writer. All timers have their default values.
 package main
 
 import (
@@ -23,9 +24,9 @@ import (
 )
 
 type options struct {
-	bin, profiles                    string
-	steady, soak, interval, leaseTTL time.Duration
-	faults, starting, warmUpGroups   int
+	bin, profiles                                string
+	steady, soak                                 time.Duration
+	faults, starting, warmUpGroups, sharedRoutes int
 }
 
 func main() {
@@ -38,13 +39,12 @@ func main() {
 	flag.IntVar(&o.warmUpGroups, "warm-up", 3000, "number of groups to replace before the soak test")
 	flag.IntVar(&o.faults, "faults", 100, "number of crashes for the fault-to-task latency; 0 measures only the steady state")
 	flag.IntVar(&o.starting, "starting", 4, "number of new groups that start at the same time")
-	flag.DurationVar(&o.interval, "interval", 2*time.Second, "interval of the agents' reports, and of the three probes of each resource")
-	flag.DurationVar(&o.leaseTTL, "lease-ttl", 20*time.Second, "duration of the writer leases")
+	flag.IntVar(&o.sharedRoutes, "shared-routes", 20000, "limit of agents times groups that every node routes; two nodes route each further group")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	var err error
 	if flag.Arg(0) == workerArgument {
-		err = runWorker(o.interval)
+		err = runWorker()
 	} else {
 		err = run(ctx, o, *sizes)
 	}
@@ -76,6 +76,7 @@ func runSize(ctx context.Context, o options, size int, results *table) error {
 	f := &fleet{options: o, size: size, results: results}
 	defer f.stop()
 	results.add("agents", "%d", size)
+	results.add("groups, routed by every node", "%d, %d", f.groups(), f.routedEverywhere())
 	steps := []func(context.Context) error{f.start, f.applyGroups, f.measureSteadyState}
 	switch {
 	case o.soak > 0:

@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"time"
 
@@ -27,8 +28,9 @@ type node struct {
 	cancel context.CancelFunc
 	done   chan struct{}
 
-	mu     sync.Mutex
-	routes map[forestall.GroupID]appliedRoute
+	mu      sync.Mutex
+	routes  map[forestall.GroupID]appliedRoute
+	clients routing.Clients
 }
 
 type appliedRoute struct {
@@ -44,14 +46,14 @@ func clock() guardian.Clock {
 	return guardian.Clock{Mono: since, Boot: since, Wall: since}
 }
 
-func (n *node) start(d *driver, interval time.Duration) {
+func (n *node) start(d *driver) {
 	ctx, cancel := context.WithCancel(context.Background())
 	n.cancel, n.done = cancel, make(chan struct{})
 	log, missing := slog.New(slog.DiscardHandler), filepath.Join(n.cfg.DataDir, "missing")
 	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(n.cfg.Address)}}
 	parts := agent.Parts{
 		Drivers: map[string]drivers.Driver{"process": d}, Probes: map[string]probes.Probe{"tcp": d.probe},
-		Clock: clock, ReportEvery: interval, Log: log, Metrics: prometheus.NewRegistry(),
+		Clock: clock, Log: log, Metrics: prometheus.NewRegistry(),
 		Router: func(string, func(forestall.GroupID, uint64) bool, func(forestall.Route) routing.Advice) (agent.Router, error) {
 			return n, nil
 		},
@@ -87,7 +89,23 @@ func (n *node) route(group forestall.GroupID) appliedRoute {
 
 func (n *node) Run(ctx context.Context) error { <-ctx.Done(); return nil }
 
-func (n *node) Apply(_ context.Context, r forestall.Route) error {
+func (n *node) SetClients(c routing.Clients) { n.clients = c }
+
+// hasClient reports whether the node has a client for a route. That is the first node in
+// listen.nodes, or else the node with the number of the group.
+func (n *node) hasClient(r forestall.Route) bool {
+	if len(r.Listen.Nodes) > 0 {
+		return r.Listen.Nodes[0] == n.cfg.Node
+	}
+	return r.Group != "" && strings.HasSuffix(string(r.Group), string(n.cfg.Node[1:]))
+}
+
+func (n *node) Apply(ctx context.Context, r forestall.Route) error {
+	if n.hasClient(r) && n.route(r.Group).Group == "" {
+		impatient, cancel := context.WithCancel(ctx)
+		cancel()
+		n.clients.Begin(impatient, r.Group)
+	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if r.Version > n.routes[r.Group].Version {
@@ -99,6 +117,9 @@ func (n *node) Apply(_ context.Context, r forestall.Route) error {
 func (n *node) Remove(_ context.Context, group forestall.GroupID) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	if n.hasClient(n.routes[group].Route) {
+		n.clients.End(group)
+	}
 	delete(n.routes, group)
 	return nil
 }
@@ -107,11 +128,20 @@ func (n *node) Status() (all []forestall.RouterStatus) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, r := range n.routes {
-		st := forestall.RouterStatus{Group: r.Group, Version: r.Version}
-		for _, e := range r.Endpoints {
-			st.Endpoints = append(st.Endpoints, forestall.EndpointStatus{Resource: e.Resource})
-		}
-		all = append(all, st)
+		all = append(all, r.status())
 	}
 	return all
+}
+
+func (n *node) StatusOf(group forestall.GroupID) (forestall.RouterStatus, bool) {
+	r := n.route(group)
+	return r.status(), r.Group != ""
+}
+
+func (r appliedRoute) status() forestall.RouterStatus {
+	st := forestall.RouterStatus{Group: r.Group, Version: r.Version}
+	for _, e := range r.Endpoints {
+		st.Endpoints = append(st.Endpoints, forestall.EndpointStatus{Resource: e.Resource})
+	}
+	return st
 }

@@ -36,14 +36,14 @@ type workerProcess struct {
 }
 
 // startWorker starts a worker with one socket for the calls in each direction.
-func startWorker(w *world, interval time.Duration) (*workerProcess, error) {
+func startWorker(w *world) (*workerProcess, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
 	}
 	// At nice level 3, nine worker processes together get the one core that they need, and leave
 	// the rest to the servers.
-	p := &workerProcess{cmd: exec.Command("nice", "-n", "3", self, "-interval", interval.String(), workerArgument)}
+	p := &workerProcess{cmd: exec.Command("nice", "-n", "3", self, workerArgument)}
 	p.cmd.Env, p.cmd.Stderr = append(os.Environ(), "GOMAXPROCS=1", "GODEBUG=gcshrinkstackoff=1"), os.Stderr
 	var conns [2]net.Conn
 	for i := range conns {
@@ -84,21 +84,21 @@ func (p *workerProcess) kill() {
 
 // Worker runs some of the agents. The benchmark calls its methods through net/rpc.
 type Worker struct {
-	driver   driver
-	interval time.Duration
-	nodes    sync.Map     // *node by forestall.NodeID
-	stall    atomic.Int64 // see Stall
+	driver driver
+	nodes  sync.Map     // *node by forestall.NodeID
+	stall  atomic.Int64 // see Stall
 }
 
 // runWorker serves the benchmark until that exits.
-func runWorker(interval time.Duration) error {
+func runWorker() error {
 	reserveHeap(workerHeap)
 	incoming, err1 := socket(3)
 	outgoing, err2 := socket(4)
-	if err := errors.Join(err1, err2); err != nil {
+	series, err3 := recordSeries()
+	if err := errors.Join(err1, err2, err3); err != nil {
 		return err
 	}
-	w := &Worker{interval: interval, driver: driver{world: jsonrpc.NewClient(outgoing)}}
+	w := &Worker{driver: driver{series: series, world: jsonrpc.NewClient(outgoing)}}
 	go func() {
 		for tick := range time.Tick(100 * time.Millisecond) {
 			runtime.Gosched() // waits in the same queue as a network read
@@ -116,7 +116,7 @@ func runWorker(interval time.Duration) error {
 func (w *Worker) Start(cfg agent.Config, _ *bool) error {
 	n := &node{cfg: cfg, routes: map[forestall.GroupID]appliedRoute{}}
 	w.nodes.Store(cfg.Node, n)
-	n.start(&w.driver, w.interval)
+	n.start(&w.driver)
 	return nil
 }
 

@@ -3,8 +3,6 @@ package main
 import (
 	"bufio"
 	"context"
-	"crypto/tls"
-	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"flag"
@@ -21,7 +19,6 @@ import (
 	"runtime"
 	"strconv"
 	"strings"
-	"sync"
 	"syscall"
 	"time"
 
@@ -30,13 +27,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
-	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
 	"github.com/forestall/forestall/internal/net/tlsx"
@@ -58,7 +51,8 @@ type benchResult struct {
 	SamplesPerSecond float64 `json:"samples_per_second"`
 	MicrosPerSample  float64 `json:"cpu_microseconds_per_sample"` // includes collecting, scoring, probing and reporting
 	Reports          int     `json:"reports"`
-	Evidence         int     `json:"evidence"`
+	Evidence         int     `json:"evidence"` // items and observations that were sent whole
+	ReportBytes      int     `json:"report_bytes"`
 	Load             string  `json:"load_average"`
 	Version          string  `json:"version"`
 }
@@ -73,16 +67,17 @@ func bench(ctx context.Context, args []string, out io.Writer) error {
 	fs := flag.NewFlagSet("bench", flag.ContinueOnError)
 	seconds := fs.Int("seconds", 60, "how long to measure, after 10 s of warming up")
 	metrics := fs.Int("metrics", 0, "minimum number of metrics to collect; 0 means one service and the host")
+	routes := fs.Uint("routes", 0, "number of unused routes to listen for")
 	asJSON := fs.Bool("json", false, "print JSON")
-	if err := fs.Parse(args); err != nil || *seconds < 1 || *metrics < 0 || *metrics > maxBenchMetrics {
-		return usageError{fmt.Errorf("bench: give -seconds of at least 1, and -metrics of at most %d", maxBenchMetrics)}
+	if err := fs.Parse(args); err != nil || *seconds < 1 || *metrics < 0 || *metrics > maxBenchMetrics || *routes > maxBenchRoutes {
+		return usageError{fmt.Errorf("bench: give -seconds of at least 1, -metrics of at most %d, and -routes of at most %d", maxBenchMetrics, maxBenchRoutes)}
 	}
 	dir, err := os.MkdirTemp("", "forestall-bench-")
 	if err != nil {
 		return fmt.Errorf("bench: %w", err)
 	}
 	defer os.RemoveAll(dir)
-	f, err := measure(ctx, dir, 10*time.Second, time.Duration(*seconds)*time.Second, workloads(*metrics))
+	f, err := measure(ctx, dir, 10*time.Second, time.Duration(*seconds)*time.Second, workloads(*metrics), int(*routes))
 	if err != nil {
 		return fmt.Errorf("bench: %w", err)
 	}
@@ -103,6 +98,7 @@ guardian  %5.2f CPU s/min                                memory %s
 const (
 	perService      = 125
 	maxBenchMetrics = 100 * perService
+	maxBenchRoutes  = 10000
 )
 
 // workloads returns the number of gauges of each service, for the given total number of
@@ -117,7 +113,7 @@ func workloads(metrics int) []int {
 
 // measure starts a fake leader and an agent process, with one service for each element of
 // gauges. After warm, it measures the agent's resource use for the given duration.
-func measure(ctx context.Context, dir string, warm, duration time.Duration, gauges []int) (f benchResult, err error) {
+func measure(ctx context.Context, dir string, warm, duration time.Duration, gauges []int, routes int) (f benchResult, err error) {
 	ca, err := tlsx.NewCA("bench")
 	if err != nil {
 		return f, err
@@ -175,7 +171,7 @@ func measure(ctx context.Context, dir string, warm, duration time.Duration, gaug
 			err = errors.Join(err, failed)
 		}
 	}()
-	if err := leader.provision(ctx, self, gauges); err != nil {
+	if err := leader.provision(ctx, self, gauges, routes); err != nil {
 		return f, err
 	}
 	if err := pause(ctx, warm); err != nil {
@@ -216,6 +212,7 @@ type usageSample struct {
 	memory, peak, guards int64
 	samples              float64
 	reports, evidence    int
+	bytes                int
 }
 
 func readUsage(pid int, guards []int, metrics string, leader *benchLeader) (u usageSample, err error) {
@@ -231,7 +228,7 @@ func readUsage(pid int, guards []int, metrics string, leader *benchLeader) (u us
 		}
 		u.guardian, u.guards = u.guardian+used, u.guards+procBytes(g, "smaps_rollup", "\nPss:")
 	}
-	u.reports, u.evidence = leader.counts()
+	u.reports, u.evidence, u.bytes = leader.counts()
 	u.samples, err = counter(metrics, "forestall_collect_samples_total")
 	return u, err
 }
@@ -246,7 +243,7 @@ func (u usageSample) since(before usageSample) benchResult {
 		Seconds: round(seconds), CPUPerMinute: round(cpu / seconds * 60), CorePercent: round(cpu / seconds * 100),
 		Memory: u.memory, MaxRSS: u.peak, GuardianMemory: u.guards, GuardianCPU: round((u.guardian - before.guardian) / seconds * 60),
 		SamplesPerSecond: round(samples / seconds), MicrosPerSample: round(cpu / max(samples, 1) * 1e6),
-		Reports: u.reports - before.reports, Evidence: u.evidence - before.evidence, Load: load, Version: version.String(),
+		Reports: u.reports - before.reports, Evidence: u.evidence - before.evidence, ReportBytes: u.bytes - before.bytes, Load: load, Version: version.String(),
 	}
 }
 
@@ -325,191 +322,6 @@ func counter(address, name string) (float64, error) {
 		}
 	}
 	return 0, fmt.Errorf("the agent's metrics have no %s", name)
-}
-
-// benchLeader is a minimal server for one agent. It enrolls the agent, acknowledges its
-// reports and sends it tasks.
-type benchLeader struct {
-	forestallpb.UnimplementedEnrollmentServer
-	forestallpb.UnimplementedAgentLinkServer
-	ca    *tlsx.CA
-	token tlsx.JoinToken
-
-	mu       sync.Mutex // guards all below
-	stream   forestallpb.AgentLink_ConnectServer
-	up       chan struct{} // closed at the first stream
-	results  chan forestall.TaskResult
-	reports  int
-	evidence int
-
-	services []*forestallpb.AssignedResource // the running services; set by provision
-}
-
-func newBenchLeader(ca *tlsx.CA) (*benchLeader, *tls.Config, error) {
-	token, err := tlsx.NewToken("bench", ca.CertificatePEM())
-	if err != nil {
-		return nil, nil, err
-	}
-	trust, err := serverTLS(ca)
-	if err != nil {
-		return nil, nil, err
-	}
-	return &benchLeader{ca: ca, token: token, up: make(chan struct{}), results: make(chan forestall.TaskResult, 16)}, trust, nil
-}
-
-// serverTLS issues a server certificate and returns a TLS configuration that uses it.
-func serverTLS(ca *tlsx.CA) (*tls.Config, error) {
-	id := tlsx.Identity{Cluster: "bench", Role: tlsx.RoleServer, Name: "s1"}
-	key, request, err := tlsx.NewRequest(id)
-	if err != nil {
-		return nil, err
-	}
-	chain, err := ca.Issue(request, id, nil, nil, time.Hour)
-	if err != nil {
-		return nil, err
-	}
-	pair, err := tls.X509KeyPair(chain, key)
-	if err != nil {
-		return nil, err
-	}
-	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM(ca.CertificatePEM())
-	return &tls.Config{
-		MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{pair}, ClientAuth: tls.VerifyClientCertIfGiven, ClientCAs: roots,
-	}, nil
-}
-
-// Enroll issues a certificate to a client that has the token.
-func (b *benchLeader) Enroll(_ context.Context, r *forestallpb.EnrollRequest) (*forestallpb.EnrollResponse, error) {
-	if r.GetToken() != b.token.String() {
-		return nil, status.Error(codes.PermissionDenied, "invalid token")
-	}
-	chain, err := b.ca.Issue(r.GetCsr(), tlsx.Identity{Cluster: "bench", Role: tlsx.RoleAgent, Name: r.GetName()}, nil, nil, time.Hour)
-	if err != nil {
-		return nil, err
-	}
-	return &forestallpb.EnrollResponse{Certificate: chain, Ca: b.ca.CertificatePEM(), Cluster: "bench", Environment: "here"}, nil
-}
-
-// Connect counts and acknowledges reports, and collects task results.
-func (b *benchLeader) Connect(s forestallpb.AgentLink_ConnectServer) error {
-	b.mu.Lock()
-	b.stream = s
-	select {
-	case <-b.up:
-	default:
-		close(b.up)
-	}
-	b.mu.Unlock()
-	for {
-		m, err := s.Recv()
-		if err != nil {
-			return err
-		}
-		if u := m.GetTask(); u.GetDone() {
-			select {
-			case b.results <- convert.FromTaskUpdate(u):
-			default: // a repeated result
-			}
-		}
-		if r := m.GetReport(); r != nil {
-			b.mu.Lock()
-			b.reports++
-			b.evidence += len(r.GetEvidence())
-			b.mu.Unlock()
-			if err := b.send(&forestallpb.ConnectResponse{Item: &forestallpb.ConnectResponse_Ack{Ack: &forestallpb.ReportAck{Seq: r.GetSeq(), Term: 1}}}); err != nil {
-				return err
-			}
-		}
-	}
-}
-
-func (b *benchLeader) send(m *forestallpb.ConnectResponse) error {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.stream.Send(m)
-}
-
-func (b *benchLeader) counts() (reports, evidence int) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.reports, b.evidence
-}
-
-// provision has the agent start the services, and assigns them.
-func (b *benchLeader) provision(ctx context.Context, self string, gauges []int) error {
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(20 * time.Second):
-		return errors.New("the agent did not connect within 20 s")
-	case <-b.up:
-	}
-	for i, n := range gauges {
-		id := fmt.Sprintf("bench-%d", i+1)
-		spec, err := json.Marshal(benchSpec(forestall.GroupID(id), self, n))
-		if err != nil {
-			return err
-		}
-		r := forestall.Resource{
-			ID: forestall.ResourceID(id), Group: forestall.GroupID(id), Node: "bench-1", Environment: "here", Role: forestall.RoleServing, Health: forestall.Healthy,
-			Phase: forestall.Steady, Epoch: 1,
-		}
-		as := &forestallpb.AssignedResource{Resource: convert.Resource(r), Spec: spec, Own: true}
-		if as.Resource.Address, err = b.runTask(ctx, as, forestall.VerbProvision); err != nil {
-			return err
-		}
-		b.services = append(b.services, as)
-	}
-	return b.send(&forestallpb.ConnectResponse{Item: &forestallpb.ConnectResponse_Assignment{Assignment: &forestallpb.Assignment{
-		Revision: 1, EvidenceTtl: durationpb.New(5 * time.Second), Resources: b.services,
-	}}})
-}
-
-// benchSpec returns a service with the given number of gauges, none of them near its limit.
-func benchSpec(id forestall.GroupID, self string, gauges int) forestall.GroupSpec {
-	spec := forestall.GroupSpec{
-		ID: id, Kind: forestall.Service, Driver: "process", WriterPolicy: forestall.Multi, Home: "here",
-		Process: &forestall.ProcessSpec{
-			Command: []string{self, "bench-workload", "${address}", "${data}", strconv.Itoa(gauges)},
-			Limits:  forestall.Limits{Memory: 512 << 20, OpenFiles: 256},
-			Ready:   &forestall.HTTPCheck{Path: "/work", Body: "done"},
-		},
-		Metrics: forestall.MetricsSpec{Path: "/metrics", Requests: "work_total", Latency: "work_seconds"},
-		Probes:  []forestall.ProbeSpec{{Name: "work", Type: "http", HTTP: &forestall.HTTPCheck{Path: "/work", Body: "done"}}},
-	}
-	for i := range gauges {
-		spec.Metrics.Limits = append(spec.Metrics.Limits, forestall.MetricLimit{Metric: gaugeName(i), Limit: 1000})
-	}
-	return spec.WithDefaults()
-}
-
-func gaugeName(i int) string { return fmt.Sprintf("work_pool_%d_used", i) }
-
-// runTask sends one task to the agent, waits for its result, and returns the address in it.
-func (b *benchLeader) runTask(ctx context.Context, as *forestallpb.AssignedResource, verb forestall.TaskVerb) (address string, err error) {
-	r := as.GetResource()
-	id := forestall.TaskID(r.GetId() + "-" + string(verb))
-	if err := b.send(&forestallpb.ConnectResponse{Item: &forestallpb.ConnectResponse_Task{Task: convert.Task(forestall.Task{
-		ID: id, Node: "bench-1", Verb: verb, Group: forestall.GroupID(r.GetGroup()), Resource: forestall.ResourceID(r.GetId()), Epoch: 1, Spec: as.GetSpec(),
-		Tier: forestall.Hot, Timeout: forestall.Duration(30 * time.Second),
-	})}}); err != nil {
-		return "", err
-	}
-	for {
-		select {
-		case <-ctx.Done():
-			return "", ctx.Err()
-		case r := <-b.results:
-			if r.ID != id {
-				continue
-			}
-			if !r.OK {
-				return "", fmt.Errorf("%s: %s", id, r.Message)
-			}
-			return r.Address, nil
-		}
-	}
 }
 
 // benchWorkload is the service that the agent monitors during the benchmark. It does a little

@@ -94,6 +94,8 @@ func (h *httpServer) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
 	if from.Header != start.peer {
 		r.RemoteAddr = from.Source.String()
 	}
+	s.rt.beginClient(ctx)
+	defer s.rt.endClient()
 	s.rt.httpHandler().ServeHTTP(rw, r)
 }
 

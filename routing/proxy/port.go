@@ -114,6 +114,8 @@ func (pt *port) serve(ctx context.Context, c net.Conn, sites *siteTable) {
 	first := sites.all[0] // all sites have the same protocol and TLS mode
 	if first.listen.Protocol == forestall.ProtocolPostgres {
 		first.rt.requests.Add(1)
+		first.rt.beginClient(ctx)
+		defer first.rt.endClient()
 		first.rt.servePostgres(ctx, c)
 		return
 	}
@@ -144,6 +146,8 @@ func (pt *port) relay(ctx context.Context, c net.Conn, start preface) {
 			from.affinity = sourceAffinity(from.Source.Addr())
 		}
 		s.rt.requests.Add(1)
+		s.rt.beginClient(ctx)
+		defer s.rt.endClient()
 		s.rt.relay(withOrigin(ctx, from), c, start.unread)
 	}
 }

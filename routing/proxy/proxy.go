@@ -80,7 +80,8 @@ const suspectFor = time.Second
 // must be called only once.
 type Proxy struct {
 	cfg      Config
-	open     atomic.Int64 // client connections, including queued ones
+	clients  routing.Clients // may be nil
+	open     atomic.Int64    // client connections, including queued ones
 	refused  *prometheus.CounterVec
 	ended    *prometheus.CounterVec // PostgreSQL sessions
 	migrated *prometheus.CounterVec // PostgreSQL sessions
@@ -237,111 +238,6 @@ func (p *Proxy) shut(end func()) {
 		r.shut()
 	}
 	p.conns.Wait()
-}
-
-// Apply sets the route of r's group and returns once it is in effect and stored.
-// Applying the current version again succeeds; an older one returns
-// forestall.ErrConflict. A route without a listen address closes the listener but
-// keeps its connections.
-//
-// If the address cannot be bound, Apply returns the error, Status reports it, and the
-// router keeps retrying. Other routes are not affected. Before Run has started, Apply
-// only stores the route.
-func (p *Proxy) Apply(ctx context.Context, r forestall.Route) error {
-	if err := check(r); err != nil {
-		return fmt.Errorf("route of %s: %w", r.Group, err)
-	}
-	r, restricted := p.restrict(r)
-	p.mu.Lock()
-	rt, known := p.routes[r.Group]
-	if !known {
-		rt = newRoute(p, r)
-		p.routes[r.Group] = rt
-	}
-	running := p.running
-	p.mu.Unlock()
-	news := true
-	if known {
-		var err error
-		if news, err = rt.set(r); err != nil {
-			return err
-		}
-	}
-	if news {
-		p.mu.Lock()
-		p.restrictions[r.Group] = restricted
-		p.mu.Unlock()
-	}
-	if running {
-		if err := p.awaitApplied(ctx); err != nil {
-			return fmt.Errorf("route of %s: %w", r.Group, err)
-		}
-	}
-	if news {
-		if file := r.Listen.PassFile; file != "" {
-			if _, err := os.ReadFile(file); err != nil {
-				p.cfg.Log.Warn("cannot read listen.pass_file; sessions that need a password will not be migrated", "group", r.Group, "err", err)
-			}
-		}
-		if err := p.store(); err != nil {
-			return fmt.Errorf("route of %s is in effect but could not be saved: %w", r.Group, err)
-		}
-	}
-	return errors.Join(rt.fault(), restricted.err)
-}
-
-// awaitApplied waits until Run has applied the current routes.
-func (p *Proxy) awaitApplied(ctx context.Context) error {
-	done := make(chan struct{})
-	select {
-	case p.wake <- done:
-		<-done
-	case <-p.closed:
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	return nil
-}
-
-// Remove deletes a group's route and closes its listener and connections. It does
-// nothing if the group has no route.
-func (p *Proxy) Remove(ctx context.Context, g forestall.GroupID) error {
-	p.mu.Lock()
-	rt, known := p.routes[g]
-	delete(p.routes, g)
-	delete(p.restrictions, g)
-	if known {
-		p.removed = append(p.removed, rt)
-	}
-	running := p.running
-	p.mu.Unlock()
-	if !known {
-		return nil
-	}
-	if running {
-		if err := p.awaitApplied(ctx); err != nil {
-			return fmt.Errorf("remove the route of %s: %w", g, err)
-		}
-	}
-	return p.store()
-}
-
-// check validates r. All weights may be 0, in which case connections are queued.
-func check(r forestall.Route) error {
-	if r.Listen.Address != "" {
-		if _, _, err := net.SplitHostPort(r.Listen.Address); err != nil {
-			return fmt.Errorf("listen address: %w: %w", forestall.ErrInvalid, err)
-		}
-	}
-	for _, e := range r.Endpoints {
-		if _, _, err := net.SplitHostPort(e.Address); err != nil {
-			return fmt.Errorf("endpoint %s: %w: %w", e.Resource, forestall.ErrInvalid, err)
-		}
-		if e.Weight < 0 || e.Weight > 100 {
-			return fmt.Errorf("endpoint %s: weight %d is not in [0, 100]: %w", e.Resource, e.Weight, forestall.ErrInvalid)
-		}
-	}
-	return nil
 }
 
 // Status returns the counters and any listener error of each route, sorted by group.

@@ -28,6 +28,8 @@ type Input struct {
 	Workload string
 	Horizon  time.Duration // prediction horizon from the group's policy
 	Evidence []forestall.Evidence
+	// Calm stands for further evidence, which Evidence need not list.
+	Calm CalmForecasts
 	// Deadlines replace the horizon for long-term forecasts, unless the policy sets one.
 	Deadlines Deadlines
 	// Peers are the group's other active instances. Symptoms common to all are attributed
@@ -50,6 +52,13 @@ type Input struct {
 	Candidates []*Scorer
 	// Anomaly is the anomaly model whose prediction trained scorers take as input.
 	Anomaly *Shadow
+}
+
+// CalmForecasts summarizes the forecasts that find no trend towards a limit. They affect only the
+// confidence and the time of a score.
+type CalmForecasts struct {
+	Fresh, Expired int
+	Newest         time.Time // of the fresh ones
 }
 
 // Peer sums up another member's evidence: the highest fresh value by signal.
@@ -115,7 +124,8 @@ func Consolidate(in Input) Report {
 		in.Load = load(evidence, in.Now)
 	}
 	var parts []part
-	expected, present := 0, 0
+	expected, present := in.Calm.Fresh+in.Calm.Expired, in.Calm.Fresh
+	r.Fresh, r.Score.At = in.Calm.Fresh, in.Calm.Newest
 	for _, e := range evidence {
 		if e.Signal == detect.SignalUnusual { // only learned models use this signal
 			continue

@@ -91,7 +91,7 @@ func (s *Store) MarkUrgent(groups ...forestall.GroupID) {
 }
 
 // Urgent returns the groups that should not wait for their next periodic score, because of a
-// hard fault, a changed probe verdict or a call of MarkUrgent. It clears the marks.
+// hard fault, a new risk, a changed probe verdict or a call of MarkUrgent. It clears the marks.
 func (s *Store) Urgent() []forestall.GroupID {
 	s.mu.Lock()
 	defer s.mu.Unlock()

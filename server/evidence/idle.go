@@ -24,7 +24,8 @@ type idleScore struct {
 // idleness returns the cache key for the score of r, and the time of its newest evidence. The
 // key is the zero value if the evidence shows any risk.
 func (r *resource) idleness(in consolidate.Input, active bool) (idle idleScore, newest time.Time) {
-	idle = idleScore{in: in, active: active, items: len(r.evidence)}
+	idle = idleScore{in: in, active: active, items: len(r.evidence) + len(r.calm.all())}
+	newest = in.Calm.Newest
 	for _, e := range r.evidence {
 		if !e.Fresh(in.Now, consolidate.Skew) && e.Signal != detect.SignalUnusual {
 			idle.expired = append(idle.expired, e.Signal)
@@ -50,6 +51,7 @@ func indicatesNothing(e *forestall.Evidence) bool {
 func (a *idleScore) covers(next *idleScore) bool {
 	x, y := &a.in, &next.in
 	return a.items > 0 && a.items == next.items && a.active == next.active && slices.Equal(a.anomaly, next.anomaly) && slices.Equal(a.expired, next.expired) &&
+		x.Calm.Fresh == y.Calm.Fresh && x.Calm.Expired == y.Calm.Expired &&
 		x.Kind == y.Kind && x.Workload == y.Workload && x.Horizon == y.Horizon && x.Scorer == y.Scorer && x.Anomaly == y.Anomaly &&
 		x.Promoted == y.Promoted && slices.Equal(x.Learned, y.Learned) && slices.Equal(x.Candidates, y.Candidates)
 }

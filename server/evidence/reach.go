@@ -122,7 +122,13 @@ func (r *resource) blocked(e, previous forestall.Evidence) bool {
 
 // noteClients compares a router's counters with its previous report.
 func (s *Store) noteClients(node forestall.NodeID, st forestall.RouterStatus, at time.Time) {
-	before := s.routers[st.Group][node].Endpoints
+	last, reported := s.routers[st.Group][node]
+	if !reported {
+		if r := s.node(node).unusedRoute(st.Group); r != nil {
+			last = unusedStatus(r)
+		}
+	}
+	before := last.Endpoints
 	for _, e := range st.Endpoints {
 		r := s.resources[e.Resource]
 		i := slices.IndexFunc(before, func(b forestall.EndpointStatus) bool { return b.Resource == e.Resource })

@@ -19,109 +19,120 @@ import (
 func (s *Store) Report(id forestall.NodeID, at time.Time, evidence []forestall.Evidence, observed []forestall.Observed, routers []forestall.RouterStatus) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	in := s.beginReport(id, at)
+	in.addAll(evidence, observed)
+	in.setRouters(routers)
+	s.metrics.accepted.Add(float64(in.accepted))
+}
+
+// noticeable is the value at which evidence does not wait for the periodic score of its group.
+const noticeable = 0.2
+
+// intake stores the items of one report. Store.mu is held while it is in use.
+type intake struct {
+	*Store
+	from     forestall.NodeID
+	sender   *node
+	now      time.Time
+	accepted int
+}
+
+func (s *Store) beginReport(id forestall.NodeID, at time.Time) intake {
 	n := s.node(id)
 	if n.silentInView || at.Before(n.reported) {
 		s.changeNode(id)
 	}
 	n.reported = at
-	refuse := func(class, format string, args ...any) {
-		s.metrics.refused.WithLabelValues(class).Inc()
-		n.refusal = Refusal{Node: id, Reason: fmt.Sprintf(format, args...), At: at, Count: n.refusal.Count + 1}
-	}
+	return intake{Store: s, from: id, sender: n, now: at}
+}
+
+func (in *intake) refuse(class, format string, args ...any) {
+	in.metrics.refused.WithLabelValues(class).Inc()
+	in.sender.refusal = Refusal{Node: in.from, Reason: fmt.Sprintf(format, args...), At: in.now, Count: in.sender.refusal.Count + 1}
+}
+
+func (in *intake) addAll(evidence []forestall.Evidence, observed []forestall.Observed) {
+	in.metrics.received.Add(float64(len(evidence)))
 	if len(evidence) > MaxPerReport {
-		refuse("bound", "report contains %d evidence items; only the first %d are read", len(evidence), MaxPerReport)
+		in.refuse("bound", "report contains %d evidence items; only the first %d are read", len(evidence), MaxPerReport)
 		evidence = evidence[:MaxPerReport]
 	}
-	accepted := 0
 	for _, e := range evidence {
-		r := s.resources[e.Resource]
-		if class, why := rejectionReason(r, id, e, at); why != "" {
-			refuse(class, "%s of %s: %s", e.Signal, e.Resource, why)
-			continue
-		}
-		e.Vantage, e.At, e.TTL = id, e.At.UTC(), min(e.TTL, forestall.Duration(TTL))
-		old, known := r.evidence.previous(&e)
-		switch {
-		case known && e.At.Before(old.At), measurementStart(e).Before(r.startedAt): // out of order, or from before a restart
-			continue
-		case !known && len(r.evidence) >= MaxPerResource:
-			refuse("bound", "%s of %s: limit of %d signals reached", e.Signal, e.Resource, MaxPerResource)
-			continue
-		}
-		if r.blocked(e, old) {
-			r.evidence.remove(func(x forestall.Evidence) bool { return x.Signal == e.Signal && x.Vantage == id })
-			continue
-		}
-		if e.Signal == signalGone && id == r.owner && e.Value == 0 && old.Value > 0 { // it is running again, even if started outside Forestall
-			*r = restartedResource(r.owner, e.At)
-		}
-		if e.Hard || isProbeResult(e.Signal) && (e.Value >= 0.5) != (old.Value >= 0.5) {
-			s.urgent[s.groupOf[e.Resource]] = true
-		}
-		r.evidence.put(e)
-		if e.At.After(old.At) { // do not count a repeated result
-			r.countProbe(e)
-		}
-		if id == r.owner {
-			r.noteReport(e.At)
-		}
-		accepted++
+		in.addEvidence(e, nil)
 	}
-	s.metrics.accepted.Add(float64(accepted))
 	for _, o := range observed {
-		r := s.resources[o.Resource]
-		switch {
-		case r == nil:
-			refuse("unknown", "observed %s: no such resource", o.Resource)
-		case r.owner != id:
-			refuse("owner", "observed %s: the resource is on node %s", o.Resource, r.owner)
-		case o.At.After(at.Add(consolidate.Skew)):
-			refuse("future", "observed %s: timestamp is %s in the future", o.Resource, o.At.Sub(at))
-		case o.Running != "yes" && o.Running != "no" && o.Running != "unknown":
-			refuse("absurd", "observed %s: invalid running state %q", o.Resource, o.Running)
-		case o.At.Before(r.observed.At), o.At.Before(r.startedAt):
-		default:
-			o = s.checkUpstream(o)
-			o.At = o.At.UTC()
-			if o.Commits {
-				r.committedAt = o.At
-			}
-			if was := r.observed.Data; was != nil && o.Data != nil && was.Received.Less(o.Data.Received) {
-				r.advancedAt = o.At
-			}
-			if o.Running != r.observed.Running || o.Ready != r.observed.Ready {
-				s.urgent[s.groupOf[o.Resource]] = true
-			}
-			if g := s.groups[s.groupOf[o.Resource]]; g != nil {
-				g.noteFlush(o)
-			}
-			r.observed = o
-			r.noteReport(o.At)
-			if o.Ready {
-				r.readyAt = o.At
-			}
-		}
+		in.addObserved(o)
 	}
-	for _, st := range routers {
-		s.noteClients(id, st, at)
+}
+
+// addEvidence validates e and stores it, in the form compact unless that is nil.
+func (in *intake) addEvidence(e forestall.Evidence, compact *calmForecast) {
+	r := in.resources[e.Resource]
+	if class, why := rejectionReason(r, in.from, e, in.now); why != "" {
+		in.refuse(class, "%s of %s: %s", e.Signal, e.Resource, why)
+		return
 	}
-	for i, g := range n.routes { // a report lists all routes of its node
-		if i < len(routers) && routers[i].Group == g {
-			continue
-		}
-		if delete(s.routers[g], id); len(s.routers[g]) == 0 {
-			delete(s.routers, g)
-			delete(s.trafficAt, g)
-		}
+	e.Vantage, e.At, e.TTL = in.from, e.At.UTC(), min(e.TTL, forestall.Duration(TTL))
+	old, known := r.previous(&e)
+	switch {
+	case known && e.At.Before(old.At), measurementStart(e).Before(r.startedAt): // out of order, or from before a restart
+		return
+	case !known && len(r.evidence)+len(r.calm.all()) >= MaxPerResource:
+		in.refuse("bound", "%s of %s: limit of %d signals reached", e.Signal, e.Resource, MaxPerResource)
+		return
 	}
-	n.routes = n.routes[:0]
-	for _, st := range routers {
-		n.routes = append(n.routes, st.Group)
-		if s.routers[st.Group] == nil {
-			s.routers[st.Group] = map[forestall.NodeID]forestall.RouterStatus{}
+	if r.blocked(e, old) {
+		r.evidence.remove(func(x forestall.Evidence) bool { return x.Signal == e.Signal && x.Vantage == in.from })
+		return
+	}
+	if e.Signal == signalGone && in.from == r.owner && e.Value == 0 && old.Value > 0 { // it is running again, even if started outside Forestall
+		*r = restartedResource(r.owner, e.At)
+	}
+	if e.Hard || e.Value >= noticeable && old.Value < noticeable || isProbeResult(e.Signal) && (e.Value >= 0.5) != (old.Value >= 0.5) {
+		in.urgent[in.groupOf[e.Resource]] = true
+	}
+	r.put(&e, compact)
+	if e.At.After(old.At) { // do not count a repeated result
+		r.countProbe(e)
+	}
+	if in.from == r.owner {
+		r.noteReport(e.At)
+	}
+	in.accepted++
+}
+
+func (in *intake) addObserved(o forestall.Observed) {
+	r := in.resources[o.Resource]
+	switch {
+	case r == nil:
+		in.refuse("unknown", "observed %s: no such resource", o.Resource)
+	case r.owner != in.from:
+		in.refuse("owner", "observed %s: the resource is on node %s", o.Resource, r.owner)
+	case o.At.After(in.now.Add(consolidate.Skew)):
+		in.refuse("future", "observed %s: timestamp is %s in the future", o.Resource, o.At.Sub(in.now))
+	case o.Running != "yes" && o.Running != "no" && o.Running != "unknown":
+		in.refuse("absurd", "observed %s: invalid running state %q", o.Resource, o.Running)
+	case o.At.Before(r.observed.At), o.At.Before(r.startedAt):
+	default:
+		o = in.checkUpstream(o)
+		o.At = o.At.UTC()
+		if o.Commits {
+			r.committedAt = o.At
 		}
-		s.noteTraffic(id, st, at)
-		s.routers[st.Group][id] = st
+		if was := r.observed.Data; was != nil && o.Data != nil && was.Received.Less(o.Data.Received) {
+			r.advancedAt = o.At
+		}
+		if o.Running != r.observed.Running || o.Ready != r.observed.Ready {
+			in.urgent[in.groupOf[o.Resource]] = true
+		}
+		if g := in.groups[in.groupOf[o.Resource]]; g != nil {
+			g.noteFlush(o)
+		}
+		r.observed = o
+		r.noteReport(o.At)
+		if o.Ready {
+			r.readyAt = o.At
+		}
 	}
 }
 
@@ -140,7 +151,7 @@ func rejectionReason(r *resource, from forestall.NodeID, e forestall.Evidence, n
 	switch t := e.ToLimit; {
 	case r == nil:
 		return "unknown", "no such resource"
-	case r.owner != from && !strings.HasPrefix(e.Signal, "probe.") && !(from == r.guest && strings.HasPrefix(e.Signal, forestall.GuestSignals)):
+	case !r.accepts(from, e.Signal):
 		return "owner", fmt.Sprintf("the resource is on %s; other nodes may only report probe results", r.owner)
 	case r.owner != from && e.Hard:
 		return "owner", "only the resource's own node may report hard faults"
@@ -158,6 +169,11 @@ func rejectionReason(r *resource, from forestall.NodeID, e forestall.Evidence, n
 		return "future", fmt.Sprintf("timestamp is %s ahead of this server's clock", e.At.Sub(now).Round(time.Millisecond))
 	}
 	return "", ""
+}
+
+// accepts reports whether a node may report a signal for r.
+func (r *resource) accepts(from forestall.NodeID, signal string) bool {
+	return from == r.owner || strings.HasPrefix(signal, "probe.") || from == r.guest && strings.HasPrefix(signal, forestall.GuestSignals)
 }
 
 // countProbe counts a probe result toward the resource's availability. Results from before it

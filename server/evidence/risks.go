@@ -17,7 +17,7 @@ const (
 )
 
 func (r *resource) own(signal string) forestall.Evidence {
-	e, _ := r.evidence.previous(&forestall.Evidence{Signal: signal, Vantage: r.owner})
+	e, _ := r.previous(&forestall.Evidence{Signal: signal, Vantage: r.owner})
 	return e
 }
 

@@ -23,24 +23,20 @@ func (s set) find(e *forestall.Evidence) (int, bool) {
 	})
 }
 
-// previous returns the evidence that e would replace.
-func (s set) previous(e *forestall.Evidence) (forestall.Evidence, bool) {
-	if i, found := s.find(e); found {
-		return s[i], true
-	}
-	return forestall.Evidence{}, false
-}
-
 func (s *set) put(e forestall.Evidence) {
 	// Interned names take less memory and are faster to compare.
 	if i, found := s.find(&e); found {
-		old := &(*s)[i]
-		e.Resource, e.Signal = old.Resource, old.Signal
-		*old = e
+		s.replace(i, &e)
 	} else {
 		e.Resource, e.Signal = forestall.ResourceID(unique.Make(string(e.Resource)).Value()), unique.Make(e.Signal).Value()
 		*s = slices.Insert(*s, i, e)
 	}
+}
+
+func (s set) replace(i int, e *forestall.Evidence) {
+	resource, signal := s[i].Resource, s[i].Signal
+	s[i] = *e
+	s[i].Resource, s[i].Signal = resource, signal
 }
 
 func (s *set) remove(matches func(forestall.Evidence) bool) { *s = slices.DeleteFunc(*s, matches) }

@@ -2,8 +2,8 @@
 // resource observations, router status and task results. It computes Failure Scores
 // from them every second.
 //
-// Nothing survives a leader change. Agents repopulate the store within one report
-// interval. Unauthorized or implausible reports are rejected, and the reason is
+// Nothing survives a leader change. Agents repopulate the store as soon as they
+// connect. Unauthorized or implausible reports are rejected, and the reason is
 // recorded.
 package evidence
 
@@ -12,6 +12,7 @@ import (
 	"iter"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -56,6 +57,7 @@ type Store struct {
 	metrics metrics
 	learned *consolidate.Shadow // the built-in anomaly model
 	builtin []forestall.Model
+	streams atomic.Uint64 // number of the latest Stream
 
 	mu             sync.Mutex // guards the fields below; never held across a callback or I/O
 	nodes          map[forestall.NodeID]*node
@@ -64,6 +66,7 @@ type Store struct {
 	groups         map[forestall.GroupID]*group
 	groupOf        map[forestall.ResourceID]forestall.GroupID
 	urgent         map[forestall.GroupID]bool
+	faultyRoutes   map[forestall.GroupID]bool // a router has reported an error, and may still have it
 	trafficAt      map[forestall.GroupID]time.Time
 	routers        map[forestall.GroupID]map[forestall.NodeID]forestall.RouterStatus
 	tasks          map[forestall.TaskID]task
@@ -95,7 +98,9 @@ type node struct {
 	fenceAgent, fenceError string
 	fenceUsable            bool
 	watchdog               Watchdog
-	routes                 []forestall.GroupID // in its last report
+	routes                 map[forestall.GroupID]bool // those with a status in Store.routers
+	applied                AppliedRoutes              // nil if the agent reports every route
+	stream                 uint64                     // number of the Stream that set routes and applied
 }
 
 type task struct {
@@ -109,6 +114,7 @@ type resource struct {
 	idle         idleScore
 	owner        forestall.NodeID
 	evidence     set
+	calm         *calmSet // evidence that a Stream keeps in compact form
 	observed     forestall.Observed
 	committedAt  time.Time // time of its agent's last successful test commit
 	readyAt      time.Time
@@ -138,6 +144,7 @@ type Refusal struct {
 
 type metrics struct {
 	accepted prometheus.Counter
+	received prometheus.Counter
 	refused  *prometheus.CounterVec
 	score    *prometheus.GaugeVec
 	shadow   *prometheus.GaugeVec
@@ -168,7 +175,10 @@ func NewStore(reg prometheus.Registerer) (*Store, error) {
 	models := []forestall.Model{{Version: consolidate.ModelFor("", "").Version, Standing: forestall.ModelActive, Origin: origin}, anomaly, trained}
 	s := &Store{learned: learned.Shadow(), builtin: models, metrics: metrics{
 		accepted: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "forestall_evidence_accepted_total", Help: "Number of evidence items accepted by the leader.",
+			Name: "forestall_evidence_accepted_total", Help: "Number of evidence items accepted by the leader, including those confirmed in a heartbeat.",
+		}),
+		received: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "forestall_evidence_received_total", Help: "Number of evidence items that agents sent whole, instead of confirming them in a heartbeat.",
 		}),
 		refused: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "forestall_evidence_refused_total", Help: "Number of evidence items rejected by the leader, by reason.",
@@ -181,7 +191,7 @@ func NewStore(reg prometheus.Registerer) (*Store, error) {
 		}, []string{"group", "model"}),
 	}}
 	s.clear()
-	for _, c := range []prometheus.Collector{s.metrics.accepted, s.metrics.refused, s.metrics.score, s.metrics.shadow} {
+	for _, c := range []prometheus.Collector{s.metrics.accepted, s.metrics.received, s.metrics.refused, s.metrics.score, s.metrics.shadow} {
 		if err := reg.Register(c); err != nil {
 			return nil, fmt.Errorf("register evidence metrics: %w", err)
 		}
@@ -194,6 +204,7 @@ func (s *Store) clear() {
 	s.resources = map[forestall.ResourceID]*resource{}
 	s.groups, s.groupOf = map[forestall.GroupID]*group{}, map[forestall.ResourceID]forestall.GroupID{}
 	s.urgent = map[forestall.GroupID]bool{}
+	s.faultyRoutes = map[forestall.GroupID]bool{}
 	s.trafficAt = map[forestall.GroupID]time.Time{}
 	s.routers = map[forestall.GroupID]map[forestall.NodeID]forestall.RouterStatus{}
 	s.tasks = map[forestall.TaskID]task{}
@@ -303,7 +314,7 @@ func (s *Store) AppendEvidence(to []forestall.Evidence, id forestall.ResourceID)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if r := s.resources[id]; r != nil {
-		return append(to, r.evidence...)
+		return r.appendEvidence(to)
 	}
 	return to
 }

@@ -79,7 +79,7 @@ func (s *Store) sharer(id forestall.ResourceID, e *episode, now time.Time) fores
 			continue
 		}
 		r := s.resources[member]
-		if own, ok := r.evidence.previous(&forestall.Evidence{Signal: e.Series, Vantage: r.owner}); ok && own.Fresh(now, consolidate.Skew) && own.Measure >= e.Measure/2 {
+		if own, ok := r.previous(&forestall.Evidence{Signal: e.Series, Vantage: r.owner}); ok && own.Fresh(now, consolidate.Skew) && own.Measure >= e.Measure/2 {
 			return member
 		}
 	}

@@ -64,7 +64,10 @@ func (s *Store) tick(state State, existing iter.Seq[forestall.Group], known []fo
 			if m.Health != forestall.Unknown {
 				r.wasDegraded = m.Health == forestall.HealthDegraded
 			}
-			r.evidence.remove(func(e forestall.Evidence) bool { return now.Sub(e.At) > dropAfter || spec.Stopped() })
+			if spec.Stopped() {
+				r.evidence, r.calm = nil, nil
+			}
+			r.evidence.remove(func(e forestall.Evidence) bool { return now.Sub(e.At) > dropAfter })
 			r.discardStopped(m)
 			if !r.failingSince.IsZero() || r.evidence.indicatesFailure() {
 				s.trackFailing(r, now)
@@ -75,6 +78,7 @@ func (s *Store) tick(state State, existing iter.Seq[forestall.Group], known []fo
 				Resource: m.ID, Kind: spec.Kind, Workload: spec.Workload, Horizon: spec.Policy.Horizon.D(), Now: now,
 				Learned: models.Learned, Promoted: models.Promoted, Scorer: models.Scorer, Candidates: models.Candidates, Anomaly: models.Anomaly,
 			}}
+			j.in.Calm = r.calm.summarize(now)
 			j.in.Deadlines = r.deadlines(state, g.Spec, now)
 			j.in.Shared = s.sharedSymptoms(m.ID, now)
 			j.coolDown, j.suspicion, j.clear = spec.Policy.CoolDown.D(), spec.Policy.Suspicion, spec.Policy.Clear

@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/forestall/forestall"
@@ -23,6 +24,19 @@ type Assignment struct {
 // same Assigner, which reuses every part that has not changed.
 func (a Assignment) Equal(b Assignment) bool {
 	return a.Common == b.Common && slices.Equal(a.Resources, b.Resources) && slices.Equal(a.Groups, b.Groups)
+}
+
+// Route returns the route of a group, or nil if the node does not route it.
+func (a Assignment) Route(id forestall.GroupID) *forestall.Route {
+	if a.Common == nil {
+		return nil
+	}
+	for _, groups := range [][]*AssignedGroup{a.Groups, a.Common.Groups} {
+		if i, found := slices.BinarySearchFunc(groups, id, func(g *AssignedGroup, id forestall.GroupID) int { return cmp.Compare(g.ID, id) }); found {
+			return groups[i].Route
+		}
+	}
+	return nil
 }
 
 // CommonAssignment is the part of an assignment that is the same on every node.

@@ -57,7 +57,7 @@ func TestClientErrorsAreDetectedWhenDestinationHasAllTraffic(t *testing.T) {
 				now := noon.Add(time.Duration(second) * time.Second)
 				seen.Tick(s, now)
 				seen.Report("e1", now, nil, nil, []forestall.RouterStatus{{Group: "shop", Endpoints: []forestall.EndpointStatus{src, dst}}})
-				v = l.verdict(s, op, now)
+				v = l.verdict(s, op, l.cfg.Seen.Routers(op.Group), now)
 			}
 			if (v.Judgement == forestall.Fail) != c.fail || !strings.Contains(v.Why, c.why) {
 				t.Errorf("%s, %s: %s: %s", kind, name, v.Judgement, v.Why)

@@ -46,7 +46,7 @@ func (l *Loop) advanceOnce(ctx context.Context, ids []forestall.OperationID, now
 			delete(l.analyses, op.ID) // each instance is judged on its own samples
 			seen.Round, seen.RoundBlocked = scheduler.NextRound(s, l.cfg.Seen.ViewOf(s, op.Group, now), op, now)
 		} else if op.Rollout != nil || operation.Planned(op.Kind) {
-			seen.Verdict = l.verdict(s, op, now)
+			seen.Verdict = l.verdict(s, op, seen.Routers, now)
 		}
 		seen.Progressed = l.cfg.Seen.Progressed(operation.TaskOf(op))
 		if res := seen.Tasks[operation.TaskOf(op)]; op.Kind == forestall.Restart && res.Done && !res.OK {
@@ -131,8 +131,8 @@ func (l *Loop) sendTasks(s fsm.State, tasks []forestall.Task, now time.Time) {
 // view returns the leader's observations of one group and of the given tasks.
 func (l *Loop) view(s fsm.State, group forestall.GroupID, tasks ...forestall.TaskID) operation.View {
 	v := l.observations(s, group, tasks...)
-	v.Routers, v.Connected = l.cfg.Seen.Routers(group), map[forestall.NodeID]bool{}
 	g, _ := s.Group(group)
+	v.Routers, v.Connected = l.cfg.Seen.AllRouters(group, operation.Routers(s, g.Spec)), map[forestall.NodeID]bool{}
 	v.SourceFails, v.ShuttingDown = l.sourceFails(s, g), map[forestall.NodeID]time.Time{}
 	v.Contact = map[forestall.NodeID]operation.Contact{}
 	op, _ := s.Operation(g.Operation)
@@ -154,7 +154,9 @@ func (l *Loop) view(s fsm.State, group forestall.GroupID, tasks ...forestall.Tas
 		}
 	}
 	for n := range operation.Routers(s, g.Spec) {
-		v.Connected[n.ID] = l.reporting(n.ID)
+		if _, known := v.Connected[n.ID]; !known {
+			v.Connected[n.ID] = l.reporting(n.ID)
+		}
 	}
 	return v
 }

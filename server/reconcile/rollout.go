@@ -64,7 +64,7 @@ func newCanaryAnalysis() *canaryAnalysis {
 
 // verdict returns the current result of the canary analysis for a rollout's new release or a
 // move's destination.
-func (l *Loop) verdict(s fsm.State, op forestall.Operation, now time.Time) forestall.Verdict {
+func (l *Loop) verdict(s fsm.State, op forestall.Operation, routers map[forestall.NodeID]forestall.RouterStatus, now time.Time) forestall.Verdict {
 	t := l.analyses[op.ID]
 	if t == nil {
 		maps.DeleteFunc(l.analyses, func(id forestall.OperationID, _ *canaryAnalysis) bool {
@@ -93,7 +93,7 @@ func (l *Loop) verdict(s fsm.State, op forestall.Operation, now time.Time) fores
 			t.step = op.Step
 			t.More()
 		}
-		begins, routers := dst.PhaseSince, l.cfg.Seen.Routers(dst.Group)
+		begins := dst.PhaseSince
 		if t.usesBaseline && alike[0].PhaseSince.After(begins) {
 			begins = alike[0].PhaseSince
 		}
@@ -112,7 +112,7 @@ func (l *Loop) verdict(s fsm.State, op forestall.Operation, now time.Time) fores
 	if t.usesBaseline {
 		v.Why += "; compared with " + string(op.Baseline)
 	}
-	t.clients.observe(l.cfg.Seen.Routers(op.Group), op)
+	t.clients.observe(routers, op)
 	if g.Spec.Listen == nil || g.Spec.WriterPolicy == forestall.Single || op.Weight == 0 {
 		return v
 	}

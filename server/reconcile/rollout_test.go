@@ -201,7 +201,7 @@ func TestDestinationIsNotComparedDuringWarmUp(t *testing.T) {
 				{Resource: "shop-1", Signal: "probe.work", Measure: 0.01, At: now, TTL: forestall.Duration(5 * time.Second), Vantage: "e1"},
 				{Resource: "shop-2", Signal: "probe.work", Measure: takes, At: now, TTL: forestall.Duration(5 * time.Second), Vantage: "e1"},
 			}, nil, nil)
-			v = l.verdict(s, op, now)
+			v = l.verdict(s, op, l.cfg.Seen.Routers(op.Group), now)
 		}
 		return v
 	}

@@ -27,7 +27,7 @@ const (
 	replanQuiet = 10 * time.Second
 	// halfPaceAbove is the number of groups above which those that need no action are scored and
 	// planned half as often. At a lower rate, their scores would become stale in between.
-	halfPaceAbove = 1000
+	halfPaceAbove = 256
 	// awaitLate is how long planning waits for the late evidence of a group that shows no fault,
 	// in a fleet larger than passSize.
 	awaitLate = 2 * evidence.TTL

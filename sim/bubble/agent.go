@@ -276,6 +276,7 @@ type Sink struct {
 	mu         sync.Mutex // guards the fields below
 	routes     map[forestall.GroupID]forestall.Route
 	changes    int
+	clients    routing.Clients
 	epochValid func(forestall.GroupID, uint64) bool
 }
 
@@ -323,6 +324,23 @@ func (s *Sink) Status() []forestall.RouterStatus {
 	return out
 }
 
+// SetClients implements routing.OnDemandSink.
+func (s *Sink) SetClients(c routing.Clients) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.clients = c
+}
+
+// StatusOf implements routing.OnDemandSink.
+func (s *Sink) StatusOf(group forestall.GroupID) (forestall.RouterStatus, bool) {
+	for _, st := range s.Status() {
+		if st.Group == group {
+			return st, true
+		}
+	}
+	return forestall.RouterStatus{}, false
+}
+
 // Route returns the current route of a group.
 func (s *Sink) Route(group forestall.GroupID) forestall.Route {
 	s.mu.Lock()
@@ -330,12 +348,16 @@ func (s *Sink) Route(group forestall.GroupID) forestall.Route {
 	return s.routes[group]
 }
 
-// Passes reports whether a router would forward responses from the group's writer.
+// Passes reports whether a router would forward responses from the group's writer to a new client.
 func (s *Sink) Passes(group forestall.GroupID) bool {
 	s.mu.Lock()
-	epochValid, epoch := s.epochValid, s.routes[group].Epoch
+	epochValid, clients := s.epochValid, s.clients
 	s.mu.Unlock()
-	return epochValid(group, epoch)
+	if clients != nil {
+		clients.Begin(context.Background(), group)
+		defer clients.End(group)
+	}
+	return epochValid(group, s.Route(group).Epoch)
 }
 
 // Changes returns the number of changes made by Apply and Remove.

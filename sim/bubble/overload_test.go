@@ -50,6 +50,33 @@ func TestRoutersSendNoLeaseRequestsWhileAgentsReport(t *testing.T) {
 	})
 }
 
+func TestUnusedRoutersServeTheirFirstClientWithoutServers(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, serves := defaultLeasePair(t)
+		serves(time.Second)
+		for _, s := range c.Servers {
+			for _, a := range c.Agents {
+				c.Net.Set(s.host.Name(), a.host.Name(), memnet.Link{Delay: 10 * time.Minute})
+			}
+		}
+		time.Sleep(2 * time.Minute)
+		serves(10 * time.Second)
+	})
+}
+
+func TestIdleAgentsConfirmTheirEvidence(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := defaultLeasePair(t)
+		time.Sleep(2 * time.Minute)
+		measured, whole := metric(c, c.Leader(), "forestall_evidence_accepted_total"), metric(c, c.Leader(), "forestall_evidence_received_total")
+		if whole == 0 || whole > measured/10 {
+			t.Errorf("%v of %v items were sent whole", whole, measured)
+		}
+	})
+}
+
 func TestSlowServersDoNotInterruptAHealthyPrimary(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

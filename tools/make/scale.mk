@@ -10,7 +10,7 @@ bench-scale: bin/bench-scale ## Measure three servers with 10, 100 and 1,000 age
 	$(ISOLATED) bin/bench-scale $(BENCH)
 
 soak: bin/bench-scale ## Run 12 agents with churn for an hour; fail unless the resource use is flat
-	$(ISOLATED) bin/bench-scale -agents 12 -soak 1h -lease-ttl 4s -interval 1s $(BENCH)
+	$(ISOLATED) bin/bench-scale -agents 12 -soak 1h $(BENCH)
 
 bench-gossip: ## Measure serf with MEMBERS (1000) members on an in-memory network
 	GOGC=200 go test -count=1 -cpu 1 -v -timeout 0 -run '^TestLargePool$$' ./internal/net/gossip -members $(or $(MEMBERS),1000)

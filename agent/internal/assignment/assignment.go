@@ -74,6 +74,8 @@ type Assignment struct {
 	Members map[forestall.GroupID][]lease.Member
 	// Copies lists the resources of each database that directs readers to its standbys.
 	Copies map[forestall.GroupID][]Copy
+	// Kept is the set of resources for whose group IsKept is true.
+	Kept map[forestall.ResourceID]bool
 	// Servers lists the addresses of all servers at the time of the assignment.
 	Servers []string
 
@@ -117,12 +119,27 @@ func (a *Assignment) LeasedEpochs() map[forestall.GroupID]uint64 {
 	return epochs
 }
 
-// HoldsSessions reports whether the route of a single-writer group has no endpoint with a
+// HoldingSessions returns the single-writer groups in use whose route has no endpoint with a
 // positive weight, as during a switchover.
-func (a *Assignment) HoldsSessions() bool {
-	return slices.ContainsFunc(a.Routes, func(r forestall.Route) bool {
-		return a.Leased[r.Group] && !slices.ContainsFunc(r.Endpoints, func(e forestall.Endpoint) bool { return e.Weight > 0 })
-	})
+func (a *Assignment) HoldingSessions(inUse func(forestall.GroupID) bool) map[forestall.GroupID]bool {
+	groups := map[forestall.GroupID]bool{}
+	for i := range a.Routes {
+		r := &a.Routes[i]
+		if a.Leased[r.Group] && !slices.ContainsFunc(r.Endpoints, func(e forestall.Endpoint) bool { return e.Weight > 0 }) && inUse(r.Group) {
+			groups[r.Group] = true
+		}
+	}
+	return groups
+}
+
+// Balances reports whether the route of group has several endpoints to choose from.
+func (a *Assignment) Balances(group forestall.GroupID) bool {
+	return !a.Leased[group] && slices.ContainsFunc(a.Routes, func(r forestall.Route) bool { return r.Group == group && len(r.Endpoints) > 1 })
+}
+
+// IsKept reports whether group is cross-site or in recovery, so that the leader does not assign it.
+func (a *Assignment) IsKept(group forestall.GroupID) bool {
+	return slices.Contains(a.message.GetKeep(), string(group))
 }
 
 // Decode converts m. It rejects the whole message if any part is invalid.
@@ -149,7 +166,8 @@ func decode(m *forestallpb.Assignment, decoded map[string]*forestall.GroupSpec) 
 	a := &Assignment{
 		message: m, Revision: m.GetRevision(), EvidenceTTL: m.GetEvidenceTtl().AsDuration(), Servers: m.GetServers(),
 		Leased: map[forestall.GroupID]bool{}, Adaptive: map[forestall.GroupID]bool{}, Members: map[forestall.GroupID][]lease.Member{},
-		Copies: decodeCopies(m.GetMembers()),
+		Copies: decodeCopies(m.GetMembers()), Kept: map[forestall.ResourceID]bool{},
+		Resources: slices.Grow([]Assigned(nil), len(m.GetResources())), Routes: slices.Grow([]forestall.Route(nil), len(m.GetRoutes())),
 	}
 	for _, m := range m.GetMembers() {
 		g := forestall.GroupID(m.GetGroup())
@@ -173,6 +191,9 @@ func decode(m *forestallpb.Assignment, decoded map[string]*forestall.GroupSpec) 
 		}
 		one.Spec = one.Spec.WithDefaults()
 		a.Resources = append(a.Resources, one)
+		if a.IsKept(one.Resource.Group) {
+			a.Kept[one.Resource.ID] = true
+		}
 	}
 	for _, r := range m.GetRoutes() {
 		a.Routes = append(a.Routes, convert.FromRoute(r))

@@ -19,12 +19,16 @@ func withKeptGroups(m, last *forestallpb.Assignment) *forestallpb.Assignment {
 }
 
 // ExpandDelta returns the whole assignment that m describes. If m is a delta, last must be
-// the previous whole assignment of the same stream.
+// the previous whole assignment that the agent received.
 func ExpandDelta(m, last *forestallpb.Assignment) *forestallpb.Assignment {
 	if len(m.GetChangedGroups()) == 0 {
 		return m
 	}
-	whole := merged(m, last, func(group string) bool { return !slices.Contains(m.GetChangedGroups(), group) })
+	changed := map[string]bool{}
+	for _, group := range m.GetChangedGroups() {
+		changed[group] = true
+	}
+	whole := merged(m, last, func(group string) bool { return !changed[group] })
 	whole.ChangedGroups = nil
 	return whole
 }

@@ -5,20 +5,21 @@ package outbox
 import (
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/convert"
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/net/heartbeat"
 )
 
 // Limits of the queues. A full queue drops its oldest item and counts it. Newer evidence is
 // more useful, and the leader requests a lost task result again.
 const (
-	maxSoft  = 4096 // soft evidence: the latest per resource and signal
-	maxHard  = 256  // hard evidence, kept until acknowledged
-	maxTasks = 256  // task results, kept until acknowledged (the runner's journal keeps them on disk)
-	// maxPerReport keeps a report below the servers' limit of 1 MiB.
-	maxPerReport = 1500
+	maxHard  = 256 // hard evidence, kept until acknowledged
+	maxTasks = 256 // task results, kept until acknowledged (the runner's journal keeps them on disk)
 )
 
 // Outbox holds the items of the next reports. Newer evidence replaces older evidence of the
@@ -28,21 +29,12 @@ type Outbox struct {
 	urgent  chan struct{} // capacity 1; requests an immediate report
 	dropped prometheus.Counter
 
-	mu        sync.Mutex           // guards all below
-	soft      []forestall.Evidence // oldest first
-	index     map[signalKey]int    // position in soft, plus shifted
-	shifted   int                  // number of items ever removed from the front of soft
+	mu        sync.Mutex      // guards all below
+	latest    heartbeat.Table // soft evidence and observations
 	hard      []pending[forestall.Evidence]
 	tasks     []pending[forestall.TaskResult]
-	unsent    map[forestall.ResourceID]forestall.Observed // latest observations that have not been sent
-	latest    map[forestall.ResourceID]forestall.Observed // latest observations, sent or not
 	dropCount uint64
 	session   int // incremented for each stream to a leader
-}
-
-type signalKey struct {
-	resource forestall.ResourceID
-	signal   string
 }
 
 // pending is an item that awaits acknowledgement. It was last sent with report seq of the
@@ -57,11 +49,8 @@ type pending[T any] struct {
 func New(metrics prometheus.Registerer) *Outbox {
 	o := &Outbox{
 		urgent: make(chan struct{}, 1),
-		index:  map[signalKey]int{},
-		unsent: map[forestall.ResourceID]forestall.Observed{},
-		latest: map[forestall.ResourceID]forestall.Observed{},
 		dropped: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "forestall_uplink_dropped_total", Help: "Number of evidence items and task results dropped because the leader was unreachable for too long.",
+			Name: "forestall_uplink_dropped_total", Help: "Number of evidence items and task results dropped because the agent's send buffer was full.",
 		}),
 	}
 	if metrics != nil {
@@ -91,7 +80,8 @@ func (o *Outbox) drop() {
 func (o *Outbox) AddEvidence(all ...forestall.Evidence) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for _, e := range all {
+	for i := range all {
+		e := &all[i]
 		if e.Hard {
 			o.hard = slices.DeleteFunc(o.hard, func(p pending[forestall.Evidence]) bool { // the new item replaces it
 				return p.item.Resource == e.Resource && p.item.Signal == e.Signal
@@ -100,36 +90,12 @@ func (o *Outbox) AddEvidence(all ...forestall.Evidence) {
 				o.hard = slices.Delete(o.hard, 0, 1)
 				o.drop()
 			}
-			o.hard = append(o.hard, pending[forestall.Evidence]{item: e})
+			o.hard = append(o.hard, pending[forestall.Evidence]{item: *e})
 			o.Wake()
-			continue
-		}
-		k := signalKey{e.Resource, e.Signal}
-		if i, queued := o.index[k]; queued {
-			o.soft[i-o.shifted] = e
-			continue
-		}
-		if len(o.soft) >= maxSoft {
-			o.shift(1)
+		} else if !o.latest.SetEvidence(e) {
 			o.drop()
 		}
-		o.index[k] = o.shifted + len(o.soft)
-		o.soft = append(o.soft, e)
 	}
-}
-
-// shift removes the n oldest items from the queue of soft evidence.
-func (o *Outbox) shift(n int) {
-	for _, e := range o.soft[:n] {
-		delete(o.index, signalKey{e.Resource, e.Signal})
-	}
-	o.shifted += n
-	if n == len(o.soft) { // reuse the array
-		clear(o.soft)
-		o.soft = o.soft[:0]
-		return
-	}
-	o.soft = o.soft[n:]
 }
 
 // AddObserved queues the latest observation of a local resource. A change that an operation
@@ -137,19 +103,19 @@ func (o *Outbox) shift(n int) {
 func (o *Outbox) AddObserved(v forestall.Observed) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.unsent[v.Resource] = v
-	if was := o.latest[v.Resource]; was.Running != v.Running || was.Ready != v.Ready || was.Address != v.Address || was.Epoch != v.Epoch {
+	if was := o.latest.Observed(v.Resource); was.Running != v.Running || was.Ready != v.Ready || was.Address != v.Address || was.Epoch != v.Epoch {
 		o.Wake()
 	}
-	o.latest[v.Resource] = v
+	if !o.latest.SetObserved(v) {
+		o.drop()
+	}
 }
 
-// Forget drops the observations of a resource that has left this node.
+// Forget drops the observations and soft evidence of a resource that this node no longer monitors.
 func (o *Outbox) Forget(id forestall.ResourceID) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	delete(o.unsent, id)
-	delete(o.latest, id)
+	o.latest.Forget(id)
 }
 
 // AddTask queues a task's progress or result. Progress is sent at most once, and a later
@@ -168,39 +134,34 @@ func (o *Outbox) AddTask(r forestall.TaskResult) {
 	o.Wake()
 }
 
-// BeginSession starts a new stream. All unacknowledged items are sent again.
+// BeginSession starts a new stream. All unacknowledged or unexpired items are sent again.
 func (o *Outbox) BeginSession() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.session++
+	o.latest.Restart(time.Now())
 	o.Wake()
 }
 
 // Batch is the content of one report.
 type Batch struct {
-	Tasks    []forestall.TaskResult
-	Evidence []forestall.Evidence
-	Observed []forestall.Observed
-	Dropped  uint64 // items dropped since the agent started
-	More     bool   // evidence is left for another report
+	Tasks  []forestall.TaskResult
+	Report *forestallpb.Report
+	More   bool // evidence is left for another report
 }
 
 // Take returns the items that this session has not sent, for report seq. The caller must send
 // the task results before the report, so that its acknowledgement covers them.
-func (o *Outbox) Take(seq uint64) Batch {
+func (o *Outbox) Take(seq uint64, formatOf func(forestall.ResourceID) heartbeat.Format) Batch {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	p := Batch{Dropped: o.dropCount}
+	p := Batch{Report: &forestallpb.Report{Seq: seq, At: convert.Time(time.Now().UTC()), Dropped: o.dropCount}}
 	p.Tasks = markSent(o.tasks, seq, o.session)
 	o.tasks = slices.DeleteFunc(o.tasks, func(p pending[forestall.TaskResult]) bool { return !p.item.Done })
-	n := min(len(o.soft), maxPerReport)
-	p.Evidence = slices.Concat(markSent(o.hard, seq, o.session), o.soft[:n])
-	o.shift(n)
-	p.More = len(o.soft) > 0
-	for _, v := range o.unsent {
-		p.Observed = append(p.Observed, v)
+	for _, e := range markSent(o.hard, seq, o.session) {
+		p.Report.Evidence = append(p.Report.Evidence, convert.Evidence(e))
 	}
-	clear(o.unsent)
+	p.More = o.latest.Encode(p.Report, formatOf)
 	return p
 }
 

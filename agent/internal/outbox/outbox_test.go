@@ -9,6 +9,8 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/convert"
+	"github.com/forestall/forestall/internal/net/heartbeat"
 )
 
 func soft(resource, signal string, value float64) forestall.Evidence {
@@ -23,10 +25,10 @@ func TestNewerEvidenceReplacesOlderOfSameSignal(t *testing.T) {
 	o := New(nil)
 	o.BeginSession()
 	o.AddEvidence(soft("a", "x", 1), soft("a", "y", 1), soft("a", "x", 2))
-	if diff := cmp.Diff([]forestall.Evidence{soft("a", "x", 2), soft("a", "y", 1)}, o.Take(1).Evidence); diff != "" {
+	if diff := cmp.Diff([]forestall.Evidence{soft("a", "x", 2), soft("a", "y", 1)}, take(o, 1).Evidence); diff != "" {
 		t.Error(diff)
 	}
-	if got := o.Take(2).Evidence; len(got) != 0 {
+	if got := take(o, 2).Evidence; len(got) != 0 {
 		t.Errorf("sent twice: %v", got)
 	}
 }
@@ -37,35 +39,35 @@ func TestHardEvidenceAndResultsAreResentUntilAcknowledged(t *testing.T) {
 	o.AddEvidence(hard("a"))
 	o.AddTask(forestall.TaskResult{ID: "t1", Progress: 50})
 	o.AddTask(forestall.TaskResult{ID: "t1", Done: true, OK: true})
-	p := o.Take(1)
+	p := take(o, 1)
 	if len(p.Evidence) != 1 || len(p.Tasks) != 1 || !p.Tasks[0].Done {
 		t.Fatalf("first report: %+v", p)
 	}
-	if p := o.Take(2); len(p.Evidence) != 0 || len(p.Tasks) != 0 {
+	if p := take(o, 2); len(p.Evidence) != 0 || len(p.Tasks) != 0 {
 		t.Fatalf("second report of the same session: %+v", p)
 	}
 	o.BeginSession() // the leader changed before it acknowledged
 	if acked := o.Ack(9); acked != nil {
 		t.Fatalf("acknowledged results that this session has not sent: %v", acked)
 	}
-	p = o.Take(1)
+	p = take(o, 1)
 	if len(p.Evidence) != 1 || len(p.Tasks) != 1 {
 		t.Fatalf("to the next leader: %+v", p)
 	}
 	o.AddEvidence(hard("b"))
-	o.Take(2)
+	take(o, 2)
 	if acked := o.Ack(1); !cmp.Equal(acked, []forestall.TaskID{"t1"}) {
 		t.Fatalf("acknowledged %v", acked)
 	}
 	o.BeginSession()
-	if p := o.Take(1); len(p.Evidence) != 1 || p.Evidence[0].Resource != "b" || len(p.Tasks) != 0 {
+	if p := take(o, 1); len(p.Evidence) != 1 || p.Evidence[0].Resource != "b" || len(p.Tasks) != 0 {
 		t.Fatalf("report 2 was not acknowledged, report 1 was: %+v", p)
 	}
 }
 
-func TestFullOutboxDropsAndCountsOldestItems(t *testing.T) {
+func TestFullOutboxDropsAndCountsItems(t *testing.T) {
 	o := New(nil)
-	for i := range maxSoft + 3 {
+	for i := range heartbeat.MaxSlots + 3 {
 		o.AddEvidence(soft("a", fmt.Sprint(i), 1))
 	}
 	for i := range maxHard + 2 {
@@ -75,25 +77,25 @@ func TestFullOutboxDropsAndCountsOldestItems(t *testing.T) {
 		o.AddTask(forestall.TaskResult{ID: forestall.TaskID(fmt.Sprint(i)), Done: true})
 	}
 	o.BeginSession()
-	p := o.Take(1)
+	p := take(o, 1)
 	if p.Dropped != 6 {
 		t.Errorf("dropped %d, want 6", p.Dropped)
 	}
 	if len(p.Tasks) != maxTasks || p.Tasks[0].ID != "1" {
 		t.Errorf("%d results from %s", len(p.Tasks), p.Tasks[0].ID)
 	}
-	if p.Evidence[0].Resource != "2" || p.Evidence[maxHard].Signal != "3" {
+	if p.Evidence[0].Resource != "2" || p.Evidence[maxHard].Signal != "0" {
 		t.Errorf("evidence begins with %v, %v", p.Evidence[0], p.Evidence[maxHard])
 	}
 	reports, n := 1, len(p.Evidence)
 	for ; p.More; reports++ {
-		if len(p.Evidence) > maxPerReport+maxHard {
+		if len(p.Evidence) > 1500 {
 			t.Fatalf("%d in one report", len(p.Evidence))
 		}
-		p = o.Take(uint64(reports + 1))
+		p = take(o, uint64(reports+1))
 		n += len(p.Evidence)
 	}
-	if n != maxSoft+maxHard || reports != 3 {
+	if n != heartbeat.MaxSlots+maxHard {
 		t.Errorf("%d items in %d reports", n, reports)
 	}
 }
@@ -114,7 +116,7 @@ func TestEveryResultIsDeliveredDespiteBrokenStreams(t *testing.T) {
 				o.AddTask(forestall.TaskResult{ID: id, Done: true})
 			case "report":
 				seq++
-				inFlight[seq] = o.Take(seq).Tasks
+				inFlight[seq] = take(o, seq).Tasks
 			case "ack": // the leader has received all reports up to a random one
 				if seq == 0 {
 					continue
@@ -136,7 +138,7 @@ func TestEveryResultIsDeliveredDespiteBrokenStreams(t *testing.T) {
 			}
 		}
 		o.BeginSession()
-		for _, r := range o.Take(1).Tasks {
+		for _, r := range take(o, 1).Tasks {
 			got[r.ID] = true
 		}
 		if diff := cmp.Diff(put, got); diff != "" {
@@ -152,7 +154,27 @@ func TestOnlyLatestObservationPerResourceIsSent(t *testing.T) {
 	o.AddObserved(forestall.Observed{Resource: "a", PIDs: 2, At: time.Unix(1, 0)})
 	o.AddObserved(forestall.Observed{Resource: "b"})
 	o.Forget("b")
-	if got := o.Take(1).Observed; len(got) != 1 || got[0].PIDs != 2 {
+	if got := take(o, 1).Observed; len(got) != 1 || got[0].PIDs != 2 {
 		t.Errorf("got %v", got)
 	}
+}
+
+type fullReport struct {
+	Batch
+	Evidence []forestall.Evidence
+	Observed []forestall.Observed
+	Dropped  uint64
+}
+
+// take returns the next report for a server that does not accept heartbeats.
+func take(o *Outbox, seq uint64) fullReport {
+	r := fullReport{Batch: o.Take(seq, func(forestall.ResourceID) heartbeat.Format { return heartbeat.Full })}
+	for _, e := range r.Report.GetEvidence() {
+		r.Evidence = append(r.Evidence, convert.FromEvidence(e))
+	}
+	for _, v := range r.Report.GetObserved() {
+		r.Observed = append(r.Observed, convert.FromObserved(v))
+	}
+	r.Dropped = r.Report.GetDropped()
+	return r
 }

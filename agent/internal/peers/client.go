@@ -60,7 +60,9 @@ func (c *Client) needed() (members []lease.Member) {
 		}
 	}
 	for _, group := range slices.Sorted(maps.Keys(current.Leased)) {
-		add(group)
+		if c.cfg.InUse(group) {
+			add(group)
+		}
 	}
 	return members
 }

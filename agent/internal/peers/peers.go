@@ -27,6 +27,9 @@ type Guardian interface {
 
 // Config configures a Client or a Server.
 type Config struct {
+	// InUse reports whether the route of a group has clients on this node.
+	InUse func(forestall.GroupID) bool
+
 	Node       forestall.NodeID
 	Cluster    string
 	Keeper     *tlsx.Keeper

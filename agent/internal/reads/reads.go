@@ -40,8 +40,11 @@ type Router interface {
 type Config struct {
 	Router Router // nil if the node routes nothing
 	// Ask returns the latest status check of a resource on a member's node, and its age.
-	Ask func(ctx context.Context, m lease.Member, id forestall.ResourceID) (forestall.Observed, time.Duration, error)
-	Log *slog.Logger
+	Ask  func(ctx context.Context, m lease.Member, id forestall.ResourceID) (forestall.Observed, time.Duration, error)
+	Log  *slog.Logger
+	Node forestall.NodeID
+	// InUse reports whether a group has clients on this node.
+	InUse func(forestall.GroupID) bool
 }
 
 // Service tracks the groups that have a read-only address or role checks on this node. It is
@@ -63,6 +66,9 @@ type group struct {
 	write    forestall.Route // zero unless this node serves the group's read-only address
 	read     forestall.Route
 	verdicts []verdict
+
+	idle   bool // its copies are not polled, and its read route has no endpoint
+	routed bool // the router has an endpoint for its readers
 }
 
 // target is a copy to poll.
@@ -78,6 +84,10 @@ func New(cfg Config) *Service { return &Service{cfg: cfg, wake: make(chan struct
 // Apply passes a new assignment to Run. It does not block.
 func (s *Service) Apply(next *assignment.Assignment) {
 	s.assigned.Store(next)
+	s.reassign()
+}
+
+func (s *Service) reassign() {
 	select {
 	case s.wake <- struct{}{}:
 	default:
@@ -108,7 +118,9 @@ func (s *Service) Run(ctx context.Context) {
 		}
 		if tick = nil; len(s.groups) > 0 { // only this goroutine replaces the map
 			s.updateRouter(ctx)
-			tick = time.After(pollEvery / 2)
+			if s.polling() {
+				tick = time.After(pollEvery / 2)
+			}
 		}
 	}
 }
@@ -137,6 +149,12 @@ func (s *Service) assign(a *assignment.Assignment) (targets map[string]target, u
 	for id, write := range wanted {
 		g := cmp.Or(s.groups[id], &group{since: time.Now()})
 		groups[id], g.write = g, write
+		if idle := s.unneeded(g, a.Copies[id]); idle != g.idle {
+			*g = group{since: time.Now(), write: write, read: g.read, idle: idle}
+		}
+		if g.idle {
+			continue
+		}
 		g.assign(a.Copies[id], cmp.Or(write.Listen.ReadOnly, &forestall.ReadOnlySpec{}).LagLimit())
 		for _, c := range g.copies {
 			if i := slices.IndexFunc(a.Members[id], func(m lease.Member) bool { return m.Node == c.Node }); i >= 0 {
@@ -182,6 +200,7 @@ func (s *Service) updateRouter(ctx context.Context) {
 		if err := s.cfg.Router.Apply(ctx, r); err != nil && ctx.Err() == nil {
 			s.cfg.Log.Warn("read-only address not served", "group", r.Group, "err", err)
 		}
+		s.noteRouted(r)
 	}
 	if s.cfg.Router != nil {
 		s.cfg.Router.SetFailed(closing)
@@ -196,7 +215,7 @@ func (s *Service) decide(now time.Time) (changed []forestall.Route, closing []fo
 	defer s.mu.Unlock()
 	for id, g := range s.groups {
 		write := g.write
-		if now.Sub(g.since) < warmUp {
+		if g.idle || now.Sub(g.since) < warmUp {
 			write.Endpoints = nil
 		}
 		_, fallsBack := fallback(write)

@@ -17,6 +17,7 @@ import (
 	"github.com/forestall/forestall/agent/internal/assignment"
 	"github.com/forestall/forestall/agent/internal/datadir"
 	"github.com/forestall/forestall/agent/internal/monitoring"
+	"github.com/forestall/forestall/agent/internal/pace"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/internal/host/hardware"
@@ -31,10 +32,11 @@ type Resource interface {
 
 // Config configures a Sampler.
 type Config struct {
-	Node  forestall.NodeID
-	Dir   datadir.Dir
-	Every time.Duration // 0 means every second
-	Log   *slog.Logger
+	Node   forestall.NodeID
+	Dir    datadir.Dir
+	Every  time.Duration // 0 means every second
+	Origin time.Time     // of the samples; see package pace
+	Log    *slog.Logger
 
 	Assignment func() *assignment.Assignment
 	Resources  func() []Resource
@@ -92,7 +94,7 @@ func (s *Sampler) Forecasts() *forestallpb.ForecastReport { return s.forecasts.m
 // Run samples the host and all local resources every second and reports the resulting
 // evidence, until ctx ends.
 func (s *Sampler) Run(ctx context.Context) error {
-	ticks := time.NewTicker(cmp.Or(s.cfg.Every, time.Second))
+	ticks := pace.New(s.cfg.Origin, cmp.Or(s.cfg.Every, time.Second))
 	defer ticks.Stop()
 	s.loadBaselines()
 	defer s.saveBaselines()
@@ -114,6 +116,7 @@ func (s *Sampler) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-ticks.C:
+			ticks.Rearm()
 		}
 		now := time.Now()
 		resources, targets = resources[:0], targets[:0]

@@ -13,9 +13,11 @@ import (
 	"github.com/forestall/forestall/agent/internal/assignment"
 	"github.com/forestall/forestall/agent/internal/duplicate"
 	"github.com/forestall/forestall/agent/internal/outbox"
+	"github.com/forestall/forestall/agent/internal/pace"
 	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/net/heartbeat"
 )
 
 // session is one stream to a server.
@@ -24,8 +26,9 @@ type session struct {
 	address       string
 	stream        forestallpb.AgentLink_ConnectClient
 	acks          chan *forestallpb.ReportAck
-	deferred      *forestallpb.Assignment       // older than the one in effect; from receive only
-	last          *forestallpb.Assignment       // base of the next delta; from receive only
+	deferred      *forestallpb.Assignment // older than the one in effect; from receive only
+	resumeToken   []byte
+	format        heartbeat.Format              // from send only
 	reported      bool                          // from send only
 	sentHost      *forestall.HostReport         // from send only
 	sentForecasts *forestallpb.ForecastReport   // from send only
@@ -45,14 +48,16 @@ func (s *session) check(seq uint64) *atomic.Pointer[epochCheck] {
 
 // send sends the Hello message, and then reports until the stream fails.
 func (s *session) send(ctx context.Context) error {
-	if err := s.stream.Send(&forestallpb.ConnectRequest{Item: &forestallpb.ConnectRequest_Hello{Hello: s.cfg.Hello(ctx)}}); err != nil {
+	hello := s.cfg.Hello(ctx)
+	hello.ResumeToken = s.resumeToken
+	if err := s.stream.Send(&forestallpb.ConnectRequest{Item: &forestallpb.ConnectRequest_Hello{Hello: hello}}); err != nil {
 		return s.sendError(err)
 	}
 	for _, r := range s.cfg.PendingResults() {
 		s.cfg.Outbox.AddTask(r)
 	}
 	s.cfg.Outbox.BeginSession()
-	ticks := time.NewTicker(cmp.Or(s.cfg.ReportEvery, reportEvery))
+	ticks := pace.New(s.cfg.Origin, cmp.Or(s.cfg.ReportEvery, reportEvery))
 	defer ticks.Stop()
 	var seq, acked uint64
 	lastAck := time.Now()
@@ -71,7 +76,10 @@ func (s *session) send(ctx context.Context) error {
 			s.nodes.Store(ack.GetNodes())
 			lastAck, acked = time.Now(), ack.GetSeq()
 			if !s.reported {
-				s.reported = true
+				if s.reported, s.format = true, heartbeat.Full; ack.GetIncremental() {
+					s.format = heartbeat.Incremental
+				}
+				s.cfg.Outbox.Wake() // for what the first report held back
 				s.up.Set(1)
 				s.cfg.Log.Info("reporting to the leader")
 			}
@@ -83,6 +91,7 @@ func (s *session) send(ctx context.Context) error {
 			continue
 		case <-urgent:
 		case <-ticks.C:
+			ticks.Rearm()
 		}
 		if seq > acked && time.Since(lastAck) > ackTimeout+s.spread() {
 			return fmt.Errorf("report %d was not acknowledged within %v", acked+1, time.Since(lastAck).Round(time.Millisecond))
@@ -92,7 +101,7 @@ func (s *session) send(ctx context.Context) error {
 		}
 		for more := true; more; {
 			seq++
-			p := s.cfg.Outbox.Take(seq)
+			p := s.cfg.Outbox.Take(seq, s.formatOf)
 			if err := s.report(seq, p); err != nil {
 				return s.sendError(err)
 			}
@@ -101,13 +110,21 @@ func (s *session) send(ctx context.Context) error {
 	}
 }
 
+func (s *session) formatOf(id forestall.ResourceID) heartbeat.Format {
+	if s.format == heartbeat.Incremental && s.cfg.Relayed(id) {
+		return heartbeat.Full
+	}
+	return s.format
+}
+
 func (s *session) report(seq uint64, p outbox.Batch) error {
 	for _, r := range p.Tasks {
 		if err := s.stream.Send(&forestallpb.ConnectRequest{Item: &forestallpb.ConnectRequest_Task{Task: convert.TaskUpdate(r)}}); err != nil {
 			return err
 		}
 	}
-	r := &forestallpb.Report{Seq: seq, At: convert.Time(time.Now().UTC()), Assignment: s.cfg.Revision(), Dropped: p.Dropped}
+	r := p.Report
+	r.Assignment = s.cfg.Revision()
 	if s.cfg.Host != nil && s.cfg.Host() != s.sentHost {
 		s.sentHost = s.cfg.Host()
 		r.Host = convert.HostReport(*s.sentHost)
@@ -123,15 +140,7 @@ func (s *session) report(seq uint64, p outbox.Batch) error {
 	if s.cfg.Annotate != nil {
 		s.cfg.Annotate(r)
 	}
-	for _, e := range p.Evidence {
-		r.Evidence = append(r.Evidence, convert.Evidence(e))
-	}
-	for _, o := range p.Observed {
-		r.Observed = append(r.Observed, convert.Observed(o))
-	}
-	for _, st := range s.cfg.Routers() {
-		r.Routers = append(r.Routers, convert.RouterStatus(st))
-	}
+	s.cfg.Routers(r, s.format != heartbeat.Full)
 	s.check(seq).Store(&epochCheck{seq, s.cfg.BeginEpochCheck()})
 	return s.stream.Send(&forestallpb.ConnectRequest{Item: &forestallpb.ConnectRequest_Report{Report: r}})
 }

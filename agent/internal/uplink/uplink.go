@@ -41,6 +41,7 @@ type Config struct {
 	Servers     *Servers
 	Outbox      *outbox.Outbox
 	ReportEvery time.Duration // 0 means every second
+	Origin      time.Time     // of the periodic reports; see package pace
 	Log         *slog.Logger
 	Metrics     prometheus.Registerer
 
@@ -50,8 +51,11 @@ type Config struct {
 	PendingResults func() []forestall.TaskResult
 	// Revision returns the revision of the assignment in effect.
 	Revision func() uint64
-	// Routers returns the status of each route.
-	Routers func() []forestall.RouterStatus
+	// Routers adds the status of the routes to a report.
+	Routers func(r *forestallpb.Report, incremental bool)
+	// Relayed reports whether the leader may pass the items of a resource on to the federation
+	// log. It can do that only with whole items.
+	Relayed func(forestall.ResourceID) bool
 	// Host, Forecasts and Usage are optional. Their result is sent when the pointer has changed.
 	Host      func() *forestall.HostReport
 	Forecasts func() *forestallpb.ForecastReport
@@ -79,8 +83,9 @@ type Uplink struct {
 	cfg Config
 	up  prometheus.Gauge
 
-	term  uint64        // highest Raft term in any acknowledgement
-	nodes atomic.Uint32 // size of the cluster
+	term  uint64                  // highest Raft term in any acknowledgement
+	nodes atomic.Uint32           // size of the cluster
+	last  *forestallpb.Assignment // base of the next delta; used by one session at a time
 }
 
 // New returns an Uplink that is not connected until Run is called.
@@ -208,7 +213,7 @@ func (u *Uplink) session(ctx context.Context, address string) (reported bool, er
 	if err != nil {
 		return false, fmt.Errorf("connect to %s: %w", address, err)
 	}
-	s := &session{Uplink: u, address: address, stream: stream, acks: make(chan *forestallpb.ReportAck, 16)}
+	s := &session{Uplink: u, address: address, stream: stream, resumeToken: u.last.GetResumeToken(), acks: make(chan *forestallpb.ReportAck, 16)}
 	g, ctx := errgroup.WithContext(ctx)
 	context.AfterFunc(ctx, cancel) // only after the first error is recorded, which may be a redirect
 	g.Go(func() error { return s.receive(ctx) })

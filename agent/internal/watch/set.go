@@ -41,6 +41,7 @@ type Config struct {
 	Outbox  Outbox
 	Dial    conns.Dialer
 	Log     *slog.Logger
+	Origin  time.Time // of the periodic checks; see package pace
 
 	// Layout returns the data directory and log file of a resource. If it is nil, neither is
 	// monitored.

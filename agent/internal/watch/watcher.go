@@ -12,6 +12,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/collect"
 	"github.com/forestall/forestall/agent/internal/assignment"
+	"github.com/forestall/forestall/agent/internal/pace"
 	"github.com/forestall/forestall/drivers"
 )
 
@@ -93,7 +94,7 @@ func (w *Watcher) run(ctx context.Context) {
 	reloading.Go(func() { w.keepConfigured(ctx) })
 	logs.Go(func() { w.sampleDriver(ctx) })
 	gone := w.driver.Gone(ctx, w.assigned().Ref(w.cfg.Dir, w.cfg.Address))
-	ticks := time.NewTicker(checkEvery)
+	ticks := pace.New(w.cfg.Origin, checkEvery)
 	defer ticks.Stop()
 	fastCheck := time.NewTimer(checkEvery)
 	fastCheck.Stop()
@@ -125,6 +126,7 @@ func (w *Watcher) run(ctx context.Context) {
 				fastCheck.Reset(pause)
 			}
 		case <-ticks.C:
+			ticks.Rearm()
 			w.check(ctx)
 		}
 	}

@@ -199,7 +199,7 @@ var table = []row{
 	},
 	{
 		from:  "agent/internal/outbox",
-		may:   []string{"."},
+		may:   []string{".", "api/convert", "api/forestallpb", "internal/net/heartbeat"},
 		third: []string{"github.com/prometheus/client_golang"},
 		why:   "a buffer between the producers of reports and the uplink; it does no I/O",
 	},
@@ -240,8 +240,8 @@ var table = []row{
 	{
 		from: "agent/internal/uplink",
 		may: []string{
-			".", "agent/internal/assignment", "agent/internal/conns", "agent/internal/duplicate", "agent/internal/outbox", "agent/lease",
-			"api/convert", "api/forestallpb", "internal/net/gossip", "internal/net/tlsx",
+			".", "agent/internal/assignment", "agent/internal/conns", "agent/internal/duplicate", "agent/internal/outbox", "agent/internal/pace", "agent/lease",
+			"api/convert", "api/forestallpb", "internal/net/gossip", "internal/net/heartbeat", "internal/net/tlsx",
 		},
 		third: []string{"github.com/prometheus/client_golang", "golang.org/x/sync", "google.golang.org/grpc"},
 		why:   "talks to the servers; callbacks connect it to the rest of the agent",
@@ -293,6 +293,14 @@ var table = []row{
 		why: "stops local resources through the task runner",
 	},
 	{
+		from: "agent/internal/traffic", may: []string{".", "api/convert", "api/forestallpb"},
+		why: "selects routes for reports, whichever routers serve them",
+	},
+	{
+		from: "agent/internal/pace",
+		why:  "a timer, independent of the work that it starts",
+	},
+	{
 		from: "agent/internal/workers",
 		why:  "a generic container that needs only the standard library",
 	},
@@ -309,7 +317,7 @@ var table = []row{
 		from: "agent/internal/watch",
 		may: []string{
 			".", "agent/act", "agent/collect", "agent/internal/assignment", "agent/internal/conns", "agent/internal/datadir",
-			"agent/internal/epochs", "agent/internal/workers", "drivers",
+			"agent/internal/epochs", "agent/internal/pace", "agent/internal/workers", "drivers",
 		},
 		why: "observes local resources through the driver interface",
 	},
@@ -322,7 +330,7 @@ var table = []row{
 	{
 		from: "agent/internal/sampler",
 		may: []string{
-			".", "agent/collect", "agent/evidence", "agent/internal/assignment", "agent/internal/datadir", "agent/internal/monitoring",
+			".", "agent/collect", "agent/evidence", "agent/internal/assignment", "agent/internal/datadir", "agent/internal/monitoring", "agent/internal/pace",
 			"api/convert", "api/forestallpb", "drivers", "internal/file/durable", "internal/host/hardware", "internal/series/outlook",
 			"internal/series/recording",
 		},
@@ -562,6 +570,10 @@ var table = []row{
 		from: "internal/db/redislogin",
 		may:  []string{".", "internal/db/resp"},
 		why:  "the driver, the probe and telemetry connect to Redis in the same way",
+	},
+	{
+		from: "internal/net/heartbeat", may: []string{".", "api/convert", "api/forestallpb", "scoring/detect"}, third: []string{"google.golang.org/protobuf"},
+		why: "the encoding that agents and the leader share",
 	},
 	{
 		from:  "internal/net/sentinel",

@@ -23,7 +23,7 @@ func (hub *Hub) Assign(s fsm.State) {
 	servers := hub.servers()
 	probersChanged := hub.assigner.SetLost(hub.losses.Nodes(hub.evidence, s, time.Now()))
 	hub.mu.Lock()
-	unchanged := s.Index() == hub.assigned && slices.Equal(servers, hub.sentServers) && !probersChanged
+	unchanged := s.Index() == hub.assigned && slices.Equal(servers, hub.sentServers) && !probersChanged && len(hub.due) == 0
 	// During recovery, a node that has not reported may host groups that the state
 	// lacks. Until all have reported, every node keeps its assignment.
 	if unchanged || len(s.Awaited()) > 0 {
@@ -34,6 +34,7 @@ func (hub *Hub) Assign(s fsm.State) {
 	hub.assigned, hub.sentServers = s.Index(), servers
 	hub.mu.Unlock()
 	changed, all := hub.assigner.Update(s)
+	hub.resumes.add(hub.assigner.Of("").Common)
 	sessions := hub.outdated(changed, all || serversChanged, connected)
 	var enc assignmentEncoder
 	for _, sess := range sessions {
@@ -51,9 +52,15 @@ func (hub *Hub) Assign(s fsm.State) {
 		if next.Equal(sess.last) && slices.Equal(servers, sess.servers) {
 			continue
 		}
+		base := sess.last
+		if base.Common == nil {
+			base, sess.resumeToken = hub.resumes.base(sess.resumeToken), nil
+		} else if slices.Equal(next.Resources, base.Resources) && sess.delivery.postpone() {
+			continue
+		}
 		var m *forestallpb.Assignment
-		if sess.deltas && sess.last.Common != nil {
-			m = enc.encodeDelta(sess.last, next, sess.node)
+		if sess.deltas && base.Common != nil {
+			m = enc.encodeDelta(base, next, sess.node)
 		}
 		if m == nil {
 			m = enc.encode(next, sess.node)
@@ -62,16 +69,29 @@ func (hub *Hub) Assign(s fsm.State) {
 		closeUnsupportedListeners(m, sess.features)
 		sess.last, sess.servers = next, servers
 		m.Servers, m.Revision = servers, s.Index()
+		if sess.deltas {
+			m.ResumeToken = hub.resumes.token(next)
+		}
+		sess.delivery.sent(next, m.Revision)
 		hub.send(sess, &forestallpb.ConnectResponse{Item: &forestallpb.ConnectResponse_Assignment{Assignment: m}})
 	}
 }
 
+// reassign has the next reconcile pass send a postponed assignment.
+func (hub *Hub) reassign(sess *session) {
+	hub.mu.Lock()
+	hub.due = append(hub.due, sess)
+	hub.mu.Unlock()
+	hub.wake()
+}
+
 // outdated returns the agent sessions that need a new assignment: all of them, or those of the
-// changed nodes. If an agent has just connected, it adds the sessions that have no assignment
-// yet.
+// changed nodes and those that were postponed. If an agent has just connected, it adds the sessions
+// that have no assignment yet.
 func (hub *Hub) outdated(changed []forestall.NodeID, all, connected bool) (sessions []*session) {
 	hub.mu.Lock()
 	defer hub.mu.Unlock()
+	sessions, hub.due = slices.DeleteFunc(hub.due, func(sess *session) bool { return hub.sessions[sess.node] != sess }), nil
 	if all || connected {
 		for _, sess := range hub.sessions {
 			if all || sess.last.Common == nil {

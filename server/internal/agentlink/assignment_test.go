@@ -107,6 +107,7 @@ func (f *assignedFleet) pass() map[forestall.NodeID]*forestallpb.Assignment {
 	for id, s := range f.agents.sessions {
 		if len(s.out) > 0 {
 			sent[id] = (<-s.out).GetAssignment()
+			s.delivery.reported(sent[id].GetRevision())
 		}
 	}
 	return sent

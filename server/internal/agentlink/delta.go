@@ -14,7 +14,7 @@ import (
 type commonDelta map[forestall.GroupID]bool
 
 // encodeDelta returns a message with all entries of the groups that differ between last
-// and next. It returns nil if no group differs.
+// and next. It returns nil if the whole assignment should be sent.
 func (e *assignmentEncoder) encodeDelta(last, next reconcile.Assignment, node forestall.NodeID) *forestallpb.Assignment {
 	groupID := func(g *reconcile.AssignedGroup) forestall.GroupID { return g.ID }
 	common, cached := e.deltas[last.Common]
@@ -30,7 +30,10 @@ func (e *assignmentEncoder) encodeDelta(last, next reconcile.Assignment, node fo
 	addDifferences(changed, last.Groups, next.Groups, groupID)
 	addDifferences(changed, last.Resources, next.Resources, func(r *reconcile.AssignedResource) forestall.GroupID { return r.Resource.Group })
 	if len(changed) == 0 {
-		return nil
+		if len(next.Common.Groups) == 0 {
+			return nil
+		}
+		changed[next.Common.Groups[0].ID] = true // a delta must name a group
 	}
 	m := emptyAssignment(next.Common)
 	groups := slices.DeleteFunc(slices.Clone(next.Groups), func(g *reconcile.AssignedGroup) bool { return !changed[g.ID] })
@@ -47,16 +50,26 @@ func (e *assignmentEncoder) encodeDelta(last, next reconcile.Assignment, node fo
 
 // addDifferences marks the group of each item that is in only one of two lists.
 func addDifferences[T comparable](changed map[forestall.GroupID]bool, a, b []T, groupOf func(T) forestall.GroupID) {
-	if slices.Equal(a, b) {
-		return
+	for _, item := range differences(a, b) {
+		changed[groupOf(item)] = true
 	}
-	count := make(map[T]int, len(a))
-	for _, item := range slices.Concat(a, b) {
-		count[item]++
+}
+
+// differences returns the items that are in only one of two lists.
+func differences[T comparable](a, b []T) []T {
+	for len(a) > 0 && len(b) > 0 && a[len(a)-1] == b[len(b)-1] {
+		a, b = a[:len(a)-1], b[:len(b)-1]
 	}
-	for item, n := range count {
-		if n == 1 {
-			changed[groupOf(item)] = true
+	var moved []T
+	for ; len(a) > 0 && len(b) > 0; a, b = a[1:], b[1:] {
+		if a[0] != b[0] {
+			moved = append(moved, a[0], b[0])
 		}
 	}
+	moved = slices.Concat(moved, a, b)
+	count := make(map[T]int, len(moved))
+	for _, item := range moved {
+		count[item]++
+	}
+	return slices.DeleteFunc(moved, func(item T) bool { return count[item] > 1 })
 }

@@ -40,6 +40,7 @@ type Hub struct {
 	Forecasts forecasts.Store
 
 	assigner reconcile.Assigner // used only by Assign
+	resumes  resumePoints       // used only by Assign
 	losses   evidence.Losses    // used only by Assign
 	// ingesting limits how many routine reports are processed at once. This leaves CPU time
 	// for lease renewals and failovers, and slows agents down through flow control.
@@ -49,6 +50,7 @@ type Hub struct {
 	term        uint64     // current leader term; 0 on a follower
 	sessions    map[forestall.NodeID]*session
 	assigned    uint64                      // state index of the newest assignment
+	due         []*session                  // need an assignment even if the state has not changed
 	sentServers []string                    // server addresses in that assignment
 	rejections  map[forestall.NodeID]string // latest reason for rejecting each agent in this term
 	since       time.Time                   // start of the term
@@ -75,6 +77,9 @@ type session struct {
 	usage        atomic.Pointer[forestallpb.NodeUsage]
 	// deltas is true if the agent accepts assignment deltas.
 	deltas bool
+	// resumeToken is from the hello message, and is used only by Assign.
+	resumeToken []byte
+	delivery    delivery
 	// features is the feature version that the agent reported.
 	features uint32
 	// calls holds the result channel of each running Call, by task ID.
@@ -100,7 +105,7 @@ func (hub *Hub) Lead(term uint64) {
 	hub.mu.Lock()
 	defer hub.mu.Unlock()
 	hub.term = term
-	hub.assigned = 0
+	hub.assigned, hub.due = 0, nil
 	hub.rejections = map[forestall.NodeID]string{}
 	hub.since, hub.traffic = time.Now(), map[forestall.GroupID]*groupTraffic{}
 	if term == 0 {
@@ -144,7 +149,7 @@ func (hub *Hub) Serve(node forestall.NodeID, key string, s func() fsm.State, adm
 	if err := admit(hello); err != nil {
 		return err
 	}
-	sess := &session{node: node, key: key, peer: hello.GetPeer(), version: fmt.Sprintf("%.128s", hello.GetVersion()), supportsKeep: hello.GetEnvironment() != "", deltas: hello.GetDeltas(), features: hello.GetFeatureVersion(), out: make(chan *forestallpb.ConnectResponse, 256), closed: make(chan struct{}), sent: map[forestall.TaskID]*sentTask{}}
+	sess := &session{node: node, key: key, peer: hello.GetPeer(), version: fmt.Sprintf("%.128s", hello.GetVersion()), supportsKeep: hello.GetEnvironment() != "", deltas: hello.GetDeltas(), resumeToken: hello.GetResumeToken(), features: hello.GetFeatureVersion(), out: make(chan *forestallpb.ConnectResponse, 256), closed: make(chan struct{}), sent: map[forestall.TaskID]*sentTask{}}
 	hub.mu.Lock()
 	if hub.term == 0 {
 		hub.mu.Unlock()

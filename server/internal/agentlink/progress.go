@@ -5,7 +5,9 @@ import (
 	"slices"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/reconcile"
 )
 
 // lastReport holds the parts of an agent's previous report that an operation can wait for. The
@@ -15,6 +17,8 @@ type lastReport struct {
 	routes    map[forestall.GroupID]uint64           // applied route versions
 	open      int                                    // open client connections
 	resources map[forestall.ResourceID]resourceState // the node's own resources
+
+	assignment reconcile.Assignment // in effect on the node
 }
 
 // resourceState is the part of an observation that can let an operation advance.
@@ -30,7 +34,7 @@ type resourceState struct {
 // therefore woken at most once per report, and agents report every second and after each such
 // change.
 func (l *lastReport) update(s fsm.State, applied uint64, observed []forestall.Observed, routers []forestall.RouterStatus) bool {
-	next := lastReport{applied: applied, routes: map[forestall.GroupID]uint64{}, open: openConnections(routers), resources: l.resources}
+	next := lastReport{assignment: l.assignment, applied: applied, routes: map[forestall.GroupID]uint64{}, open: openConnections(routers), resources: l.resources}
 	for _, st := range routers {
 		next.routes[st.Group] = st.Version
 	}
@@ -71,13 +75,28 @@ func openConnections(routers []forestall.RouterStatus) (n int) {
 	return n
 }
 
-// groupsWithOperation returns the groups with a running operation that a node hosts or routes.
-func groupsWithOperation(s fsm.State, node forestall.NodeID, routers []forestall.RouterStatus) (groups []forestall.GroupID) {
+// waiting stores a report, and returns the groups whose operation it can let advance.
+func (l *lastReport) waiting(s fsm.State, node forestall.NodeID, revision uint64, applied reconcile.Assignment, u evidence.Update) (groups []forestall.GroupID) {
+	observed := u.Observed
+	for _, c := range u.Heartbeat.Changes {
+		if c.Observed != nil {
+			observed = append(observed, *c.Observed)
+		}
+	}
+	before := l.assignment
+	if l.assignment = applied; !l.update(s, revision, observed, u.Routers) {
+		return nil
+	}
 	for _, r := range s.ResourcesOn(node) {
 		groups = append(groups, r.Group)
 	}
-	for _, st := range routers {
+	for _, st := range u.Routers {
 		groups = append(groups, st.Group)
+	}
+	if before.Common != nil {
+		for _, g := range append(differences(before.Groups, applied.Groups), differences(before.Common.Groups, applied.Common.Groups)...) {
+			groups = append(groups, g.ID)
+		}
 	}
 	return slices.DeleteFunc(groups, func(id forestall.GroupID) bool {
 		g, _ := s.Group(id)

@@ -1,6 +1,8 @@
 package agentlink
 
 import (
+	"cmp"
+	"context"
 	"slices"
 	"time"
 
@@ -10,15 +12,28 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/net/heartbeat"
+	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/reconcile"
 )
 
+// reportReader holds what the leader remembers between the reports of one session.
+type reportReader struct {
+	*Hub
+	sess      *session
+	state     func() fsm.State
+	decoder   heartbeat.Decoder
+	store     *evidence.Stream
+	clock     clock
+	warned    bool // about the clock
+	last      lastReport
+	endpoints endpointWatch
+}
+
 func (hub *Hub) receive(sess *session, s func() fsm.State, stream forestallpb.AgentLink_ConnectServer) error {
-	var clock clock
-	var last lastReport
-	endpoints := endpointWatch{reporting: func(n forestall.NodeID) bool { seen, _ := hub.evidence.Node(n, time.Now()); return seen.Connected }}
-	warned := false
+	reader := &reportReader{Hub: hub, sess: sess, state: s, store: hub.evidence.Stream(sess.node)}
+	reader.endpoints.reporting = func(n forestall.NodeID) bool { seen, _ := hub.evidence.Node(n, time.Now()); return seen.Connected }
 	for {
 		m, err := stream.Recv()
 		if err != nil {
@@ -26,43 +41,8 @@ func (hub *Hub) receive(sess *session, s func() fsm.State, stream forestallpb.Ag
 		}
 		switch m := m.GetItem().(type) {
 		case *forestallpb.ConnectRequest_Report:
-			r := m.Report
-			now := time.Now().UTC()
-			routine := !slices.ContainsFunc(r.GetEvidence(), (*forestallpb.Evidence).GetHard)
-			if routine {
-				hub.ingesting <- struct{}{}
-			}
-			evs, obs, off := clock.adjust(r, now)
-			sess.skew.Store(int64(off))
-			if off != 0 && !warned && len(clock.differences) == clockSamples { // with fewer reports, a delay looks like skew
-				warned = true
-				hub.log.Warn("agent clock is skewed; using server time for its reports", "node", sess.node, "reason", off.Round(time.Millisecond).String())
-			}
-			var routers []forestall.RouterStatus
-			for _, st := range r.GetRouters() {
-				routers = append(routers, convert.FromRouterStatus(st))
-			}
-			reportUnsupportedRoutes(routers, s(), sess.features)
-			if h := r.GetHost(); h != nil {
-				hub.evidence.ReportHost(sess.node, convert.FromHostReport(h))
-			}
-			sess.noteUsage(r.GetUsage())
-			if r.GetForecasts() != nil {
-				hub.Forecasts.Put(sess.node, r.GetForecasts(), r.GetAt().AsTime(), now)
-			}
-			handOvers := hub.handOvers(s(), sess.node, r, now) // record the shutdown first, so that no reconcile pass sees a stopped resource without its cause
-			hub.evidence.Report(sess.node, now, evs, obs, routers)
-			if routine {
-				<-hub.ingesting
-			}
-			hub.send(sess, &forestallpb.ConnectResponse{Item: &forestallpb.ConnectResponse_Ack{Ack: &forestallpb.ReportAck{Seq: r.GetSeq(), Term: sess.term, Nodes: uint32(s().NodeCount()), KeysVersion: hub.noteKeys(sess, r), Scores: hub.scores(s(), routers, now), Near: hub.localityShares(s(), sess.node, routers, now), HandOvers: handOvers, FailedEndpoints: endpoints.failed(s(), routers, now)}}})
-			hub.confirmEpochs(stream.Context(), sess, s(), r.GetSeq(), routers)
-			changed := last.update(s(), r.GetAssignment(), obs, routers)
-			if changed {
-				hub.evidence.MarkUrgent(groupsWithOperation(s(), sess.node, routers)...)
-			}
-			if changed || !routine {
-				hub.wake()
+			if err := reader.read(stream.Context(), m.Report); err != nil {
+				return status.Error(codes.InvalidArgument, err.Error())
 			}
 		case *forestallpb.ConnectRequest_Task:
 			res := convert.FromTaskUpdate(m.Task)
@@ -78,6 +58,78 @@ func (hub *Hub) receive(sess *session, s func() fsm.State, stream forestallpb.Ag
 		default:
 			return status.Error(codes.InvalidArgument, "hello must be sent only once, as the first message")
 		}
+	}
+}
+
+// read stores and acknowledges a report, and wakes the reconcile loop if it may be waiting for it.
+func (rd *reportReader) read(ctx context.Context, r *forestallpb.Report) error {
+	sess, now := rd.sess, time.Now().UTC()
+	revision := cmp.Or(r.GetRouteSummary().GetRevision(), r.GetAssignment())
+	applied, due := sess.delivery.reported(revision)
+	if due {
+		rd.reassign(sess)
+	}
+	routine := !slices.ContainsFunc(r.GetEvidence(), (*forestallpb.Evidence).GetHard)
+	if routine {
+		rd.ingesting <- struct{}{}
+	}
+	u, err := rd.decode(r, applied, now)
+	ack := &forestallpb.ReportAck{Seq: r.GetSeq(), Term: sess.term, Incremental: true, KeysVersion: rd.noteKeys(sess, r)}
+	if err == nil {
+		rd.noteHost(r, now)
+		ack.HandOvers = rd.handOvers(rd.state(), sess.node, r, now) // record the shutdown first, so that no reconcile pass sees a stopped resource without its cause
+		rd.store.Report(now, u)
+	}
+	if routine {
+		<-rd.ingesting
+	}
+	if err != nil {
+		return err
+	}
+	s := rd.state()
+	ack.Nodes, ack.Scores = uint32(s.NodeCount()), rd.scores(s, u.Routers, now)
+	ack.Near, ack.FailedEndpoints = rd.localityShares(s, sess.node, u.Routers, now), rd.endpoints.failed(s, u.Routers, now)
+	rd.send(sess, &forestallpb.ConnectResponse{Item: &forestallpb.ConnectResponse_Ack{Ack: ack}})
+	rd.confirmEpochs(ctx, sess, s, r.GetSeq(), u.Routers)
+	waiting := rd.last.waiting(s, sess.node, revision, applied, u)
+	if len(waiting) > 0 || !routine {
+		rd.evidence.MarkUrgent(waiting...)
+		rd.wake()
+	}
+	return nil
+}
+
+// decode converts a report to the leader's clock and the evidence store's types.
+func (rd *reportReader) decode(r *forestallpb.Report, applied reconcile.Assignment, now time.Time) (u evidence.Update, err error) {
+	var off time.Duration
+	u.Evidence, u.Observed, off = rd.clock.adjust(r, now)
+	rd.sess.skew.Store(int64(off))
+	if off != 0 && !rd.warned && len(rd.clock.differences) == clockSamples { // with fewer reports, a delay looks like skew
+		rd.warned = true
+		rd.log.Warn("agent clock is skewed; using server time for its reports", "node", rd.sess.node, "reason", off.Round(time.Millisecond).String())
+	}
+	for _, st := range r.GetRouters() {
+		u.Routers = append(u.Routers, convert.FromRouterStatus(st))
+	}
+	reportUnsupportedRoutes(u.Routers, rd.state(), rd.sess.features)
+	if summary := r.GetRouteSummary(); summary != nil {
+		u.Applied = applied.Route
+		for _, group := range summary.GetCleared() {
+			u.Cleared = append(u.Cleared, forestall.GroupID(group))
+		}
+	}
+	u.Heartbeat, err = rd.decoder.Decode(r.GetHeartbeat(), r.GetAt().AsTime().Add(off))
+	return u, err
+}
+
+// noteHost stores the parts of a report that describe the host.
+func (rd *reportReader) noteHost(r *forestallpb.Report, now time.Time) {
+	if h := r.GetHost(); h != nil {
+		rd.evidence.ReportHost(rd.sess.node, convert.FromHostReport(h))
+	}
+	rd.sess.noteUsage(r.GetUsage())
+	if r.GetForecasts() != nil {
+		rd.Forecasts.Put(rd.sess.node, r.GetForecasts(), r.GetAt().AsTime(), now)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/forestall/forestall/api/rpc"
 	"github.com/forestall/forestall/internal/version"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/operation"
 )
 
 // healthyContact is the maximum time since a healthy server last responded to the leader.
@@ -32,6 +33,10 @@ func (l live) RouteFaults() []forestall.RouteFault { return l.evidence.RouteFaul
 
 func (l live) Routers(id forestall.GroupID) map[forestall.NodeID]forestall.RouterStatus {
 	return l.evidence.Routers(id)
+}
+
+func (l live) AllRouters(spec forestall.GroupSpec) map[forestall.NodeID]forestall.RouterStatus {
+	return l.evidence.AllRouters(spec.ID, operation.Routers(l.raft.State(), spec))
 }
 
 func (l live) Near(id forestall.GroupID) map[forestall.EnvironmentID]float64 {

@@ -65,6 +65,8 @@ type Store struct {
 	mu      sync.Mutex
 	series  map[string]*entry
 	ofNodes int // number of series of nodes, including any that were dropped since the last Prune
+	// withMetrics holds the resources that have a series besides their score, or had one since the last Prune.
+	withMetrics map[string]bool
 }
 
 // entry returns the series for m. It creates one only while the store has fewer than
@@ -88,9 +90,11 @@ func (s *Store) entry(m Meta, limit int) *entry {
 			e.rings[i] = newRing(r.step, r.window)
 		}
 		if s.series == nil {
-			s.series = map[string]*entry{}
+			s.series, s.withMetrics = map[string]*entry{}, map[string]bool{}
 		}
-		s.series[key] = e
+		if s.series[key] = e; m.Group != "" && m.Signal != Score {
+			s.withMetrics[m.Resource] = true
+		}
 	}
 	if e != nil {
 		e.Meta = m
@@ -120,6 +124,13 @@ func (s *Store) Record(m Meta, now time.Time, value float64, contributes bool) {
 	e.updated = now
 }
 
+// Wants reports whether Record may keep a metric of a resource that does not contribute to its score.
+func (s *Store) Wants(resource string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.series)-s.ofNodes < maxSeries/4 || s.withMetrics[resource]
+}
+
 // Merge adds a series that another store exported.
 func (s *Store) Merge(in Series) {
 	s.mu.Lock()
@@ -144,10 +155,13 @@ func (s *Store) Prune(now time.Time) {
 		idle := now.Sub(e.updated)
 		return idle > Retention || idle > idleAfter && len(s.series)-s.ofNodes >= maxSeries*2/3
 	})
+	clear(s.withMetrics)
 	s.ofNodes = 0
 	for _, e := range s.series {
 		if e.Group == "" {
 			s.ofNodes++
+		} else if e.Signal != Score {
+			s.withMetrics[e.Resource] = true
 		}
 	}
 }

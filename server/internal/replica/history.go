@@ -40,6 +40,9 @@ func (rep *Replica) recordHistory(ctx context.Context) {
 			}
 			m := history.Meta{Group: string(r.Group), Resource: string(r.ID), Signal: history.Score, Unit: "percent"}
 			rep.History.Record(m, now, score.Percent, true)
+			if score.Percent < 1 && !rep.History.Wants(m.Resource) {
+				continue
+			}
 			evidence = rep.Evidence.AppendEvidence(evidence[:0], r.ID)
 			for _, e := range evidence {
 				if e.Vantage != r.Node || e.Unit == "" || !e.Fresh(now, time.Second) {

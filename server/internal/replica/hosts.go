@@ -2,6 +2,7 @@ package replica
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/forestall/forestall"
@@ -11,6 +12,7 @@ import (
 	"github.com/forestall/forestall/server/internal/capacity"
 	"github.com/forestall/forestall/server/internal/power"
 	"github.com/forestall/forestall/server/internal/watchdogs"
+	"github.com/forestall/forestall/server/operation"
 	"github.com/forestall/forestall/server/scheduler"
 )
 
@@ -40,7 +42,7 @@ func (rep *Replica) newWatchdogs() *watchdogs.Controller {
 
 func (rep *Replica) newCapacityController(d Duties, commit func(context.Context, ...fsm.Command) error) *capacity.Controller {
 	cfg := capacity.Config{
-		State: rep.Raft.State, Routers: rep.Evidence.Routers, Commit: commit, Provider: d.Provider, Servers: rep.Addresses, Log: rep.Log,
+		State: rep.Raft.State, Routers: rep.meteredRouters, Commit: commit, Provider: d.Provider, Servers: rep.Addresses, Log: rep.Log,
 		CA: d.CA, Checked: rep.Evidence.SetProviders,
 		View: func(state fsm.State, now time.Time) scheduler.View { return rep.Evidence.View(state, now) },
 	}
@@ -58,4 +60,19 @@ func callProvider(ctx context.Context, p *forestall.HostProvider, r provider.Req
 		return provider.EC2(ctx, p, r)
 	}
 	return provider.Exec(ctx, p, r)
+}
+
+// meteredRouters returns the routers that have had traffic for a group, and a sample of the others.
+// The sample tells a load of zero from an unknown load.
+func (rep *Replica) meteredRouters(id forestall.GroupID) map[forestall.NodeID]forestall.RouterStatus {
+	const sampleSize = 16
+	s := rep.Raft.State()
+	g, _ := s.Group(id)
+	var sample []forestall.Node
+	for n := range operation.Routers(s, g.Spec) {
+		if sample = append(sample, n); len(sample) == sampleSize {
+			break
+		}
+	}
+	return rep.Evidence.AllRouters(id, slices.Values(sample))
 }
