@@ -118,8 +118,8 @@ type Config struct {
 	Prometheus []Prometheus `json:"prometheus,omitempty"`
 	// LogLevel is one of debug, info, warn and error. SIGHUP reloads it. Default: info.
 	LogLevel string `json:"log_level,omitempty"`
-	// MemoryLimit is the soft memory limit of the agent process (GOMEMLIMIT). Default:
-	// 32MiB.
+	// MemoryLimit is the soft memory limit of the agent process (GOMEMLIMIT). It rises while
+	// routes and connections need more. Default: 32MiB.
 	MemoryLimit forestall.Bytes `json:"memory_limit,omitempty"`
 	// GCPercent is the garbage collection target of the agent process (GOGC). Default: 50.
 	GCPercent int `json:"gc_percent,omitempty"`

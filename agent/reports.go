@@ -22,7 +22,7 @@ func (a *Agent) newUplink(servers *uplink.Servers) *uplink.Uplink {
 		PendingResults: a.runner.Results,
 		Revision:       func() uint64 { return a.assignments.Current().Revision },
 		Routers:        a.reportRoutes,
-		Relayed:        func(id forestall.ResourceID) bool { return a.assignments.Current().Kept[id] },
+		Kept:           func() map[forestall.ResourceID]bool { return a.assignments.Current().Kept },
 		Host:           a.sampler.HostReport,
 		Forecasts:      a.sampler.Forecasts,
 		Usage:          a.sampler.Usage,

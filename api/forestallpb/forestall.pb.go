@@ -6609,25 +6609,27 @@ func (x *Holding) GetWrites() uint64 {
 }
 
 type Report struct {
-	state             protoimpl.MessageState `protogen:"open.v1"`
-	Seq               uint64                 `protobuf:"varint,1,opt,name=seq,proto3" json:"seq,omitempty"`
-	At                *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=at,proto3" json:"at,omitempty"`
-	Evidence          []*Evidence            `protobuf:"bytes,3,rep,name=evidence,proto3" json:"evidence,omitempty"`
-	Observed          []*Observed            `protobuf:"bytes,4,rep,name=observed,proto3" json:"observed,omitempty"`
-	Routers           []*RouterStatus        `protobuf:"bytes,5,rep,name=routers,proto3" json:"routers,omitempty"`
-	Assignment        uint64                 `protobuf:"varint,6,opt,name=assignment,proto3" json:"assignment,omitempty"`                                           // revision applied
-	Dropped           uint64                 `protobuf:"varint,7,opt,name=dropped,proto3" json:"dropped,omitempty"`                                                 // items dropped from the send buffer since the agent started
-	Host              *HostReport            `protobuf:"bytes,120,opt,name=host,proto3" json:"host,omitempty"`                                                      // sent at the start of a stream and after each change
-	KeysVersion       uint64                 `protobuf:"varint,220,opt,name=keys_version,json=keysVersion,proto3" json:"keys_version,omitempty"`                    // The version of the keys that the agent has installed.
-	RootWorkloads     bool                   `protobuf:"varint,221,opt,name=root_workloads,json=rootWorkloads,proto3" json:"root_workloads,omitempty"`              // The agent runs workloads as root by default.
-	ShuttingDown      bool                   `protobuf:"varint,320,opt,name=shutting_down,json=shuttingDown,proto3" json:"shutting_down,omitempty"`                 // the agent's own host is shutting down; repeated in every report
-	StoppedByShutdown []string               `protobuf:"bytes,321,rep,name=stopped_by_shutdown,json=stoppedByShutdown,proto3" json:"stopped_by_shutdown,omitempty"` // resources that have not run since the host's last shutdown
-	Forecasts         *ForecastReport        `protobuf:"bytes,330,opt,name=forecasts,proto3" json:"forecasts,omitempty"`                                            // sent at the start of a stream, after a change, and every 5 minutes
-	Usage             *NodeUsage             `protobuf:"bytes,400,opt,name=usage,proto3" json:"usage,omitempty"`                                                    // sent every 15 seconds
-	Heartbeat         *Heartbeat             `protobuf:"bytes,8,opt,name=heartbeat,proto3" json:"heartbeat,omitempty"`                                              // only after ReportAck.incremental; applies after evidence and observed
-	RouteSummary      *RouteSummary          `protobuf:"bytes,9,opt,name=route_summary,json=routeSummary,proto3" json:"route_summary,omitempty"`                    // if it is unset, routers lists every route of the node
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	state              protoimpl.MessageState `protogen:"open.v1"`
+	Seq                uint64                 `protobuf:"varint,1,opt,name=seq,proto3" json:"seq,omitempty"`
+	At                 *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=at,proto3" json:"at,omitempty"`
+	Evidence           []*Evidence            `protobuf:"bytes,3,rep,name=evidence,proto3" json:"evidence,omitempty"`
+	Observed           []*Observed            `protobuf:"bytes,4,rep,name=observed,proto3" json:"observed,omitempty"`
+	Routers            []*RouterStatus        `protobuf:"bytes,5,rep,name=routers,proto3" json:"routers,omitempty"`
+	Assignment         uint64                 `protobuf:"varint,6,opt,name=assignment,proto3" json:"assignment,omitempty"`                                             // revision applied
+	Dropped            uint64                 `protobuf:"varint,7,opt,name=dropped,proto3" json:"dropped,omitempty"`                                                   // items dropped from the send buffer since the agent started
+	Host               *HostReport            `protobuf:"bytes,120,opt,name=host,proto3" json:"host,omitempty"`                                                        // sent at the start of a stream and after each change
+	KeysVersion        uint64                 `protobuf:"varint,220,opt,name=keys_version,json=keysVersion,proto3" json:"keys_version,omitempty"`                      // The version of the keys that the agent has installed.
+	RootWorkloads      bool                   `protobuf:"varint,221,opt,name=root_workloads,json=rootWorkloads,proto3" json:"root_workloads,omitempty"`                // The agent runs workloads as root by default.
+	ShuttingDown       bool                   `protobuf:"varint,320,opt,name=shutting_down,json=shuttingDown,proto3" json:"shutting_down,omitempty"`                   // the agent's own host is shutting down; repeated in every report
+	StoppedByShutdown  []string               `protobuf:"bytes,321,rep,name=stopped_by_shutdown,json=stoppedByShutdown,proto3" json:"stopped_by_shutdown,omitempty"`   // resources that have not run since the host's last shutdown
+	Forecasts          *ForecastReport        `protobuf:"bytes,330,opt,name=forecasts,proto3" json:"forecasts,omitempty"`                                              // sent at the start of a stream, after a change, and every 5 minutes
+	Usage              *NodeUsage             `protobuf:"bytes,400,opt,name=usage,proto3" json:"usage,omitempty"`                                                      // sent every 15 seconds
+	Heartbeat          *Heartbeat             `protobuf:"bytes,8,opt,name=heartbeat,proto3" json:"heartbeat,omitempty"`                                                // only after ReportAck.incremental; applies after evidence and observed
+	RouteSummary       *RouteSummary          `protobuf:"bytes,9,opt,name=route_summary,json=routeSummary,proto3" json:"route_summary,omitempty"`                      // if it is unset, routers lists every route of the node
+	CrossSiteHeartbeat *Heartbeat             `protobuf:"bytes,10,opt,name=cross_site_heartbeat,json=crossSiteHeartbeat,proto3" json:"cross_site_heartbeat,omitempty"` // evidence that the leader relays to the federation log
+	CrossSiteStream    uint64                 `protobuf:"varint,11,opt,name=cross_site_stream,json=crossSiteStream,proto3" json:"cross_site_stream,omitempty"`         // the value from ReportAck for which cross_site_heartbeat was encoded
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *Report) Reset() {
@@ -6770,6 +6772,20 @@ func (x *Report) GetRouteSummary() *RouteSummary {
 		return x.RouteSummary
 	}
 	return nil
+}
+
+func (x *Report) GetCrossSiteHeartbeat() *Heartbeat {
+	if x != nil {
+		return x.CrossSiteHeartbeat
+	}
+	return nil
+}
+
+func (x *Report) GetCrossSiteStream() uint64 {
+	if x != nil {
+		return x.CrossSiteStream
+	}
+	return 0
 }
 
 type TaskUpdate struct {
@@ -7706,16 +7722,19 @@ func (x *Task) GetLogQuery() string {
 }
 
 type ReportAck struct {
-	state           protoimpl.MessageState `protogen:"open.v1"`
-	Seq             uint64                 `protobuf:"varint,1,opt,name=seq,proto3" json:"seq,omitempty"`
-	Term            uint64                 `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"`
-	Incremental     bool                   `protobuf:"varint,3,opt,name=incremental,proto3" json:"incremental,omitempty"`                                 // the leader accepts Report.heartbeat and Report.route_summary
-	Scores          []*EndpointScore       `protobuf:"bytes,40,rep,name=scores,proto3" json:"scores,omitempty"`                                           // scores above policy.clear, for the reported adaptive routes
-	Near            []*NearShares          `protobuf:"bytes,41,rep,name=near,proto3" json:"near,omitempty"`                                               // locality shares for the reported routes; other routes use plain weights
-	KeysVersion     uint64                 `protobuf:"varint,220,opt,name=keys_version,json=keysVersion,proto3" json:"keys_version,omitempty"`            // If the agent has another version, it calls Security.SyncKeys.
-	Nodes           uint32                 `protobuf:"varint,240,opt,name=nodes,proto3" json:"nodes,omitempty"`                                           // size of the cluster; agents of a larger one reconnect more slowly
-	HandOvers       []*HandOver            `protobuf:"bytes,320,rep,name=hand_overs,json=handOvers,proto3" json:"hand_overs,omitempty"`                   // while the host is shutting down, for each group with a resource on it
-	FailedEndpoints []string               `protobuf:"bytes,321,rep,name=failed_endpoints,json=failedEndpoints,proto3" json:"failed_endpoints,omitempty"` // of the reported routes; the router closes their connections
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Seq         uint64                 `protobuf:"varint,1,opt,name=seq,proto3" json:"seq,omitempty"`
+	Term        uint64                 `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"`
+	Incremental bool                   `protobuf:"varint,3,opt,name=incremental,proto3" json:"incremental,omitempty"` // the leader accepts Report.heartbeat and Report.route_summary
+	// If it is not 0, the leader accepts Report.cross_site_heartbeat. A new value means that the
+	// receiver's slots are empty.
+	CrossSiteStream uint64           `protobuf:"varint,4,opt,name=cross_site_stream,json=crossSiteStream,proto3" json:"cross_site_stream,omitempty"`
+	Scores          []*EndpointScore `protobuf:"bytes,40,rep,name=scores,proto3" json:"scores,omitempty"`                                           // scores above policy.clear, for the reported adaptive routes
+	Near            []*NearShares    `protobuf:"bytes,41,rep,name=near,proto3" json:"near,omitempty"`                                               // locality shares for the reported routes; other routes use plain weights
+	KeysVersion     uint64           `protobuf:"varint,220,opt,name=keys_version,json=keysVersion,proto3" json:"keys_version,omitempty"`            // If the agent has another version, it calls Security.SyncKeys.
+	Nodes           uint32           `protobuf:"varint,240,opt,name=nodes,proto3" json:"nodes,omitempty"`                                           // size of the cluster; agents of a larger one reconnect more slowly
+	HandOvers       []*HandOver      `protobuf:"bytes,320,rep,name=hand_overs,json=handOvers,proto3" json:"hand_overs,omitempty"`                   // while the host is shutting down, for each group with a resource on it
+	FailedEndpoints []string         `protobuf:"bytes,321,rep,name=failed_endpoints,json=failedEndpoints,proto3" json:"failed_endpoints,omitempty"` // of the reported routes; the router closes their connections
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -7769,6 +7788,13 @@ func (x *ReportAck) GetIncremental() bool {
 		return x.Incremental
 	}
 	return false
+}
+
+func (x *ReportAck) GetCrossSiteStream() uint64 {
+	if x != nil {
+		return x.CrossSiteStream
+	}
+	return 0
 }
 
 func (x *ReportAck) GetScores() []*EndpointScore {
@@ -9321,7 +9347,7 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\aHolding\x122\n" +
 	"\bresource\x18\x01 \x01(\v2\x16.forestall.v1.ResourceR\bresource\x12\x12\n" +
 	"\x04spec\x18\x02 \x01(\fR\x04spec\x12\x16\n" +
-	"\x06writes\x18\x03 \x01(\x04R\x06writes\"\xd4\x05\n" +
+	"\x06writes\x18\x03 \x01(\x04R\x06writes\"\xcb\x06\n" +
 	"\x06Report\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12*\n" +
 	"\x02at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x122\n" +
@@ -9340,7 +9366,10 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\tforecasts\x18\xca\x02 \x01(\v2\x1c.forestall.v1.ForecastReportR\tforecasts\x12.\n" +
 	"\x05usage\x18\x90\x03 \x01(\v2\x17.forestall.v1.NodeUsageR\x05usage\x125\n" +
 	"\theartbeat\x18\b \x01(\v2\x17.forestall.v1.HeartbeatR\theartbeat\x12?\n" +
-	"\rroute_summary\x18\t \x01(\v2\x1a.forestall.v1.RouteSummaryR\frouteSummary\"\xb1\x03\n" +
+	"\rroute_summary\x18\t \x01(\v2\x1a.forestall.v1.RouteSummaryR\frouteSummary\x12I\n" +
+	"\x14cross_site_heartbeat\x18\n" +
+	" \x01(\v2\x17.forestall.v1.HeartbeatR\x12crossSiteHeartbeat\x12*\n" +
+	"\x11cross_site_stream\x18\v \x01(\x04R\x0fcrossSiteStream\"\xb1\x03\n" +
 	"\n" +
 	"TaskUpdate\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
@@ -9430,11 +9459,12 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x02vm\x18\xb4\x01 \x01(\v2\x14.forestall.v1.VMTaskR\x02vm\x12\x17\n" +
 	"\x06signal\x18\xfa\x01 \x01(\tR\x06signal\x124\n" +
 	"\x06target\x18\xe8\x02 \x01(\v2\x1b.forestall.v1.RestoreTargetR\x06target\x12\x1c\n" +
-	"\tlog_query\x18\xa4\x03 \x01(\tR\blogQuery\"\xd5\x02\n" +
+	"\tlog_query\x18\xa4\x03 \x01(\tR\blogQuery\"\x81\x03\n" +
 	"\tReportAck\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12 \n" +
-	"\vincremental\x18\x03 \x01(\bR\vincremental\x123\n" +
+	"\vincremental\x18\x03 \x01(\bR\vincremental\x12*\n" +
+	"\x11cross_site_stream\x18\x04 \x01(\x04R\x0fcrossSiteStream\x123\n" +
 	"\x06scores\x18( \x03(\v2\x1b.forestall.v1.EndpointScoreR\x06scores\x12,\n" +
 	"\x04near\x18) \x03(\v2\x18.forestall.v1.NearSharesR\x04near\x12\"\n" +
 	"\fkeys_version\x18\xdc\x01 \x01(\x04R\vkeysVersion\x12\x15\n" +
@@ -9890,153 +9920,154 @@ var file_forestall_v1_forestall_proto_depIdxs = []int32{
 	166, // 92: forestall.v1.Report.usage:type_name -> forestall.v1.NodeUsage
 	167, // 93: forestall.v1.Report.heartbeat:type_name -> forestall.v1.Heartbeat
 	168, // 94: forestall.v1.Report.route_summary:type_name -> forestall.v1.RouteSummary
-	135, // 95: forestall.v1.TaskUpdate.took:type_name -> google.protobuf.Duration
-	169, // 96: forestall.v1.TaskUpdate.position:type_name -> forestall.v1.Position
-	106, // 97: forestall.v1.TaskUpdate.takeover:type_name -> forestall.v1.TakeoverFindings
-	108, // 98: forestall.v1.ConnectResponse.assignment:type_name -> forestall.v1.Assignment
-	112, // 99: forestall.v1.ConnectResponse.task:type_name -> forestall.v1.Task
-	113, // 100: forestall.v1.ConnectResponse.ack:type_name -> forestall.v1.ReportAck
-	119, // 101: forestall.v1.ConnectResponse.redirect:type_name -> forestall.v1.Redirect
-	108, // 102: forestall.v1.ConnectResponse.cross_site:type_name -> forestall.v1.Assignment
-	115, // 103: forestall.v1.ConnectResponse.valid_epochs:type_name -> forestall.v1.ValidEpochs
-	111, // 104: forestall.v1.Assignment.resources:type_name -> forestall.v1.AssignedResource
-	170, // 105: forestall.v1.Assignment.routes:type_name -> forestall.v1.Route
-	135, // 106: forestall.v1.Assignment.evidence_ttl:type_name -> google.protobuf.Duration
-	109, // 107: forestall.v1.Assignment.members:type_name -> forestall.v1.Member
-	110, // 108: forestall.v1.Member.copies:type_name -> forestall.v1.DatabaseCopy
-	148, // 109: forestall.v1.AssignedResource.resource:type_name -> forestall.v1.Resource
-	135, // 110: forestall.v1.Task.timeout:type_name -> google.protobuf.Duration
-	169, // 111: forestall.v1.Task.min_position:type_name -> forestall.v1.Position
-	171, // 112: forestall.v1.Task.sync:type_name -> forestall.v1.Synchrony
-	172, // 113: forestall.v1.Task.vm:type_name -> forestall.v1.VMTask
-	150, // 114: forestall.v1.Task.target:type_name -> forestall.v1.RestoreTarget
-	118, // 115: forestall.v1.ReportAck.scores:type_name -> forestall.v1.EndpointScore
-	117, // 116: forestall.v1.ReportAck.near:type_name -> forestall.v1.NearShares
-	114, // 117: forestall.v1.ReportAck.hand_overs:type_name -> forestall.v1.HandOver
-	116, // 118: forestall.v1.ValidEpochs.epochs:type_name -> forestall.v1.ValidEpoch
-	135, // 119: forestall.v1.ValidEpoch.ttl:type_name -> google.protobuf.Duration
-	133, // 120: forestall.v1.NearShares.shares:type_name -> forestall.v1.NearShares.SharesEntry
-	173, // 121: forestall.v1.RenewRequest.watchdog:type_name -> forestall.v1.WatchdogRequest
-	135, // 122: forestall.v1.RenewResponse.ttl:type_name -> google.protobuf.Duration
-	109, // 123: forestall.v1.RenewResponse.members:type_name -> forestall.v1.Member
-	174, // 124: forestall.v1.RenewResponse.watchdog:type_name -> forestall.v1.WatchdogResponse
-	135, // 125: forestall.v1.PromiseRequest.ttl:type_name -> google.protobuf.Duration
-	135, // 126: forestall.v1.StandsResponse.left:type_name -> google.protobuf.Duration
-	5,   // 127: forestall.v1.ControlPlane.GetStatus:input_type -> forestall.v1.GetStatusRequest
-	8,   // 128: forestall.v1.ControlPlane.ListEnvironments:input_type -> forestall.v1.ListEnvironmentsRequest
-	10,  // 129: forestall.v1.ControlPlane.ApplyEnvironment:input_type -> forestall.v1.ApplyEnvironmentRequest
-	12,  // 130: forestall.v1.ControlPlane.DeleteEnvironment:input_type -> forestall.v1.DeleteEnvironmentRequest
-	14,  // 131: forestall.v1.ControlPlane.ListGroups:input_type -> forestall.v1.ListGroupsRequest
-	16,  // 132: forestall.v1.ControlPlane.GetGroup:input_type -> forestall.v1.GetGroupRequest
-	18,  // 133: forestall.v1.ControlPlane.ApplyGroup:input_type -> forestall.v1.ApplyGroupRequest
-	20,  // 134: forestall.v1.ControlPlane.DeleteGroup:input_type -> forestall.v1.DeleteGroupRequest
-	22,  // 135: forestall.v1.ControlPlane.StartOperation:input_type -> forestall.v1.StartOperationRequest
-	24,  // 136: forestall.v1.ControlPlane.ListOperations:input_type -> forestall.v1.ListOperationsRequest
-	26,  // 137: forestall.v1.ControlPlane.GetOperation:input_type -> forestall.v1.GetOperationRequest
-	28,  // 138: forestall.v1.ControlPlane.ApproveOperation:input_type -> forestall.v1.ApproveOperationRequest
-	30,  // 139: forestall.v1.ControlPlane.PauseOperation:input_type -> forestall.v1.PauseOperationRequest
-	32,  // 140: forestall.v1.ControlPlane.CancelOperation:input_type -> forestall.v1.CancelOperationRequest
-	34,  // 141: forestall.v1.ControlPlane.MarkOutcome:input_type -> forestall.v1.MarkOutcomeRequest
-	36,  // 142: forestall.v1.ControlPlane.ListModels:input_type -> forestall.v1.ListModelsRequest
-	38,  // 143: forestall.v1.ControlPlane.GetModel:input_type -> forestall.v1.GetModelRequest
-	40,  // 144: forestall.v1.ControlPlane.AddModel:input_type -> forestall.v1.AddModelRequest
-	42,  // 145: forestall.v1.ControlPlane.PromoteModel:input_type -> forestall.v1.PromoteModelRequest
-	44,  // 146: forestall.v1.ControlPlane.DemoteModel:input_type -> forestall.v1.DemoteModelRequest
-	46,  // 147: forestall.v1.ControlPlane.ListResources:input_type -> forestall.v1.ListResourcesRequest
-	48,  // 148: forestall.v1.ControlPlane.GetResource:input_type -> forestall.v1.GetResourceRequest
-	50,  // 149: forestall.v1.ControlPlane.ListNodes:input_type -> forestall.v1.ListNodesRequest
-	52,  // 150: forestall.v1.ControlPlane.GetNode:input_type -> forestall.v1.GetNodeRequest
-	54,  // 151: forestall.v1.ControlPlane.RemoveNode:input_type -> forestall.v1.RemoveNodeRequest
-	56,  // 152: forestall.v1.ControlPlane.ListServers:input_type -> forestall.v1.ListServersRequest
-	58,  // 153: forestall.v1.ControlPlane.RemoveServer:input_type -> forestall.v1.RemoveServerRequest
-	60,  // 154: forestall.v1.ControlPlane.TransferLeadership:input_type -> forestall.v1.TransferLeadershipRequest
-	62,  // 155: forestall.v1.ControlPlane.Plan:input_type -> forestall.v1.PlanRequest
-	64,  // 156: forestall.v1.ControlPlane.Explain:input_type -> forestall.v1.ExplainRequest
-	66,  // 157: forestall.v1.ControlPlane.ListDecisions:input_type -> forestall.v1.ListDecisionsRequest
-	68,  // 158: forestall.v1.ControlPlane.ListHolds:input_type -> forestall.v1.ListHoldsRequest
-	70,  // 159: forestall.v1.ControlPlane.SetHold:input_type -> forestall.v1.SetHoldRequest
-	72,  // 160: forestall.v1.ControlPlane.LiftHold:input_type -> forestall.v1.LiftHoldRequest
-	74,  // 161: forestall.v1.ControlPlane.ClearStorm:input_type -> forestall.v1.ClearStormRequest
-	76,  // 162: forestall.v1.ControlPlane.CreateToken:input_type -> forestall.v1.CreateTokenRequest
-	78,  // 163: forestall.v1.ControlPlane.ListTokens:input_type -> forestall.v1.ListTokensRequest
-	80,  // 164: forestall.v1.ControlPlane.RevokeToken:input_type -> forestall.v1.RevokeTokenRequest
-	95,  // 165: forestall.v1.ControlPlane.ListEvents:input_type -> forestall.v1.ListEventsRequest
-	82,  // 166: forestall.v1.ControlPlane.SaveSnapshot:input_type -> forestall.v1.SaveSnapshotRequest
-	84,  // 167: forestall.v1.ControlPlane.StageSnapshot:input_type -> forestall.v1.StageSnapshotRequest
-	86,  // 168: forestall.v1.ControlPlane.RestoreSnapshot:input_type -> forestall.v1.RestoreSnapshotRequest
-	90,  // 169: forestall.v1.ControlPlane.AcceptGroup:input_type -> forestall.v1.AcceptGroupRequest
-	93,  // 170: forestall.v1.ControlPlane.WaiveNode:input_type -> forestall.v1.WaiveNodeRequest
-	97,  // 171: forestall.v1.ControlPlane.Watch:input_type -> forestall.v1.WatchRequest
-	99,  // 172: forestall.v1.Enrollment.Enroll:input_type -> forestall.v1.EnrollRequest
-	101, // 173: forestall.v1.AgentLink.Connect:input_type -> forestall.v1.ConnectRequest
-	120, // 174: forestall.v1.AgentLink.Renew:input_type -> forestall.v1.RenewRequest
-	122, // 175: forestall.v1.AgentPeer.Promise:input_type -> forestall.v1.PromiseRequest
-	124, // 176: forestall.v1.AgentPeer.Acquit:input_type -> forestall.v1.AcquitRequest
-	128, // 177: forestall.v1.AgentPeer.Stands:input_type -> forestall.v1.StandsRequest
-	126, // 178: forestall.v1.AgentPeer.BreakGlass:input_type -> forestall.v1.BreakGlassRequest
-	3,   // 179: forestall.v1.AgentPeer.GetReplication:input_type -> forestall.v1.GetReplicationRequest
-	175, // 180: forestall.v1.AgentPeer.ReleaseWatchdog:input_type -> forestall.v1.ReleaseWatchdogRequest
-	1,   // 181: forestall.v1.AgentPeer.GetMetrics:input_type -> forestall.v1.GetMetricsRequest
-	6,   // 182: forestall.v1.ControlPlane.GetStatus:output_type -> forestall.v1.GetStatusResponse
-	9,   // 183: forestall.v1.ControlPlane.ListEnvironments:output_type -> forestall.v1.ListEnvironmentsResponse
-	11,  // 184: forestall.v1.ControlPlane.ApplyEnvironment:output_type -> forestall.v1.ApplyEnvironmentResponse
-	13,  // 185: forestall.v1.ControlPlane.DeleteEnvironment:output_type -> forestall.v1.DeleteEnvironmentResponse
-	15,  // 186: forestall.v1.ControlPlane.ListGroups:output_type -> forestall.v1.ListGroupsResponse
-	17,  // 187: forestall.v1.ControlPlane.GetGroup:output_type -> forestall.v1.GetGroupResponse
-	19,  // 188: forestall.v1.ControlPlane.ApplyGroup:output_type -> forestall.v1.ApplyGroupResponse
-	21,  // 189: forestall.v1.ControlPlane.DeleteGroup:output_type -> forestall.v1.DeleteGroupResponse
-	23,  // 190: forestall.v1.ControlPlane.StartOperation:output_type -> forestall.v1.StartOperationResponse
-	25,  // 191: forestall.v1.ControlPlane.ListOperations:output_type -> forestall.v1.ListOperationsResponse
-	27,  // 192: forestall.v1.ControlPlane.GetOperation:output_type -> forestall.v1.GetOperationResponse
-	29,  // 193: forestall.v1.ControlPlane.ApproveOperation:output_type -> forestall.v1.ApproveOperationResponse
-	31,  // 194: forestall.v1.ControlPlane.PauseOperation:output_type -> forestall.v1.PauseOperationResponse
-	33,  // 195: forestall.v1.ControlPlane.CancelOperation:output_type -> forestall.v1.CancelOperationResponse
-	35,  // 196: forestall.v1.ControlPlane.MarkOutcome:output_type -> forestall.v1.MarkOutcomeResponse
-	37,  // 197: forestall.v1.ControlPlane.ListModels:output_type -> forestall.v1.ListModelsResponse
-	39,  // 198: forestall.v1.ControlPlane.GetModel:output_type -> forestall.v1.GetModelResponse
-	41,  // 199: forestall.v1.ControlPlane.AddModel:output_type -> forestall.v1.AddModelResponse
-	43,  // 200: forestall.v1.ControlPlane.PromoteModel:output_type -> forestall.v1.PromoteModelResponse
-	45,  // 201: forestall.v1.ControlPlane.DemoteModel:output_type -> forestall.v1.DemoteModelResponse
-	47,  // 202: forestall.v1.ControlPlane.ListResources:output_type -> forestall.v1.ListResourcesResponse
-	49,  // 203: forestall.v1.ControlPlane.GetResource:output_type -> forestall.v1.GetResourceResponse
-	51,  // 204: forestall.v1.ControlPlane.ListNodes:output_type -> forestall.v1.ListNodesResponse
-	53,  // 205: forestall.v1.ControlPlane.GetNode:output_type -> forestall.v1.GetNodeResponse
-	55,  // 206: forestall.v1.ControlPlane.RemoveNode:output_type -> forestall.v1.RemoveNodeResponse
-	57,  // 207: forestall.v1.ControlPlane.ListServers:output_type -> forestall.v1.ListServersResponse
-	59,  // 208: forestall.v1.ControlPlane.RemoveServer:output_type -> forestall.v1.RemoveServerResponse
-	61,  // 209: forestall.v1.ControlPlane.TransferLeadership:output_type -> forestall.v1.TransferLeadershipResponse
-	63,  // 210: forestall.v1.ControlPlane.Plan:output_type -> forestall.v1.PlanResponse
-	65,  // 211: forestall.v1.ControlPlane.Explain:output_type -> forestall.v1.ExplainResponse
-	67,  // 212: forestall.v1.ControlPlane.ListDecisions:output_type -> forestall.v1.ListDecisionsResponse
-	69,  // 213: forestall.v1.ControlPlane.ListHolds:output_type -> forestall.v1.ListHoldsResponse
-	71,  // 214: forestall.v1.ControlPlane.SetHold:output_type -> forestall.v1.SetHoldResponse
-	73,  // 215: forestall.v1.ControlPlane.LiftHold:output_type -> forestall.v1.LiftHoldResponse
-	75,  // 216: forestall.v1.ControlPlane.ClearStorm:output_type -> forestall.v1.ClearStormResponse
-	77,  // 217: forestall.v1.ControlPlane.CreateToken:output_type -> forestall.v1.CreateTokenResponse
-	79,  // 218: forestall.v1.ControlPlane.ListTokens:output_type -> forestall.v1.ListTokensResponse
-	81,  // 219: forestall.v1.ControlPlane.RevokeToken:output_type -> forestall.v1.RevokeTokenResponse
-	96,  // 220: forestall.v1.ControlPlane.ListEvents:output_type -> forestall.v1.ListEventsResponse
-	83,  // 221: forestall.v1.ControlPlane.SaveSnapshot:output_type -> forestall.v1.SaveSnapshotResponse
-	85,  // 222: forestall.v1.ControlPlane.StageSnapshot:output_type -> forestall.v1.StageSnapshotResponse
-	87,  // 223: forestall.v1.ControlPlane.RestoreSnapshot:output_type -> forestall.v1.RestoreSnapshotResponse
-	91,  // 224: forestall.v1.ControlPlane.AcceptGroup:output_type -> forestall.v1.AcceptGroupResponse
-	94,  // 225: forestall.v1.ControlPlane.WaiveNode:output_type -> forestall.v1.WaiveNodeResponse
-	98,  // 226: forestall.v1.ControlPlane.Watch:output_type -> forestall.v1.WatchResponse
-	100, // 227: forestall.v1.Enrollment.Enroll:output_type -> forestall.v1.EnrollResponse
-	107, // 228: forestall.v1.AgentLink.Connect:output_type -> forestall.v1.ConnectResponse
-	121, // 229: forestall.v1.AgentLink.Renew:output_type -> forestall.v1.RenewResponse
-	123, // 230: forestall.v1.AgentPeer.Promise:output_type -> forestall.v1.PromiseResponse
-	125, // 231: forestall.v1.AgentPeer.Acquit:output_type -> forestall.v1.AcquitResponse
-	129, // 232: forestall.v1.AgentPeer.Stands:output_type -> forestall.v1.StandsResponse
-	127, // 233: forestall.v1.AgentPeer.BreakGlass:output_type -> forestall.v1.BreakGlassResponse
-	4,   // 234: forestall.v1.AgentPeer.GetReplication:output_type -> forestall.v1.GetReplicationResponse
-	176, // 235: forestall.v1.AgentPeer.ReleaseWatchdog:output_type -> forestall.v1.ReleaseWatchdogResponse
-	2,   // 236: forestall.v1.AgentPeer.GetMetrics:output_type -> forestall.v1.GetMetricsResponse
-	182, // [182:237] is the sub-list for method output_type
-	127, // [127:182] is the sub-list for method input_type
-	127, // [127:127] is the sub-list for extension type_name
-	127, // [127:127] is the sub-list for extension extendee
-	0,   // [0:127] is the sub-list for field type_name
+	167, // 95: forestall.v1.Report.cross_site_heartbeat:type_name -> forestall.v1.Heartbeat
+	135, // 96: forestall.v1.TaskUpdate.took:type_name -> google.protobuf.Duration
+	169, // 97: forestall.v1.TaskUpdate.position:type_name -> forestall.v1.Position
+	106, // 98: forestall.v1.TaskUpdate.takeover:type_name -> forestall.v1.TakeoverFindings
+	108, // 99: forestall.v1.ConnectResponse.assignment:type_name -> forestall.v1.Assignment
+	112, // 100: forestall.v1.ConnectResponse.task:type_name -> forestall.v1.Task
+	113, // 101: forestall.v1.ConnectResponse.ack:type_name -> forestall.v1.ReportAck
+	119, // 102: forestall.v1.ConnectResponse.redirect:type_name -> forestall.v1.Redirect
+	108, // 103: forestall.v1.ConnectResponse.cross_site:type_name -> forestall.v1.Assignment
+	115, // 104: forestall.v1.ConnectResponse.valid_epochs:type_name -> forestall.v1.ValidEpochs
+	111, // 105: forestall.v1.Assignment.resources:type_name -> forestall.v1.AssignedResource
+	170, // 106: forestall.v1.Assignment.routes:type_name -> forestall.v1.Route
+	135, // 107: forestall.v1.Assignment.evidence_ttl:type_name -> google.protobuf.Duration
+	109, // 108: forestall.v1.Assignment.members:type_name -> forestall.v1.Member
+	110, // 109: forestall.v1.Member.copies:type_name -> forestall.v1.DatabaseCopy
+	148, // 110: forestall.v1.AssignedResource.resource:type_name -> forestall.v1.Resource
+	135, // 111: forestall.v1.Task.timeout:type_name -> google.protobuf.Duration
+	169, // 112: forestall.v1.Task.min_position:type_name -> forestall.v1.Position
+	171, // 113: forestall.v1.Task.sync:type_name -> forestall.v1.Synchrony
+	172, // 114: forestall.v1.Task.vm:type_name -> forestall.v1.VMTask
+	150, // 115: forestall.v1.Task.target:type_name -> forestall.v1.RestoreTarget
+	118, // 116: forestall.v1.ReportAck.scores:type_name -> forestall.v1.EndpointScore
+	117, // 117: forestall.v1.ReportAck.near:type_name -> forestall.v1.NearShares
+	114, // 118: forestall.v1.ReportAck.hand_overs:type_name -> forestall.v1.HandOver
+	116, // 119: forestall.v1.ValidEpochs.epochs:type_name -> forestall.v1.ValidEpoch
+	135, // 120: forestall.v1.ValidEpoch.ttl:type_name -> google.protobuf.Duration
+	133, // 121: forestall.v1.NearShares.shares:type_name -> forestall.v1.NearShares.SharesEntry
+	173, // 122: forestall.v1.RenewRequest.watchdog:type_name -> forestall.v1.WatchdogRequest
+	135, // 123: forestall.v1.RenewResponse.ttl:type_name -> google.protobuf.Duration
+	109, // 124: forestall.v1.RenewResponse.members:type_name -> forestall.v1.Member
+	174, // 125: forestall.v1.RenewResponse.watchdog:type_name -> forestall.v1.WatchdogResponse
+	135, // 126: forestall.v1.PromiseRequest.ttl:type_name -> google.protobuf.Duration
+	135, // 127: forestall.v1.StandsResponse.left:type_name -> google.protobuf.Duration
+	5,   // 128: forestall.v1.ControlPlane.GetStatus:input_type -> forestall.v1.GetStatusRequest
+	8,   // 129: forestall.v1.ControlPlane.ListEnvironments:input_type -> forestall.v1.ListEnvironmentsRequest
+	10,  // 130: forestall.v1.ControlPlane.ApplyEnvironment:input_type -> forestall.v1.ApplyEnvironmentRequest
+	12,  // 131: forestall.v1.ControlPlane.DeleteEnvironment:input_type -> forestall.v1.DeleteEnvironmentRequest
+	14,  // 132: forestall.v1.ControlPlane.ListGroups:input_type -> forestall.v1.ListGroupsRequest
+	16,  // 133: forestall.v1.ControlPlane.GetGroup:input_type -> forestall.v1.GetGroupRequest
+	18,  // 134: forestall.v1.ControlPlane.ApplyGroup:input_type -> forestall.v1.ApplyGroupRequest
+	20,  // 135: forestall.v1.ControlPlane.DeleteGroup:input_type -> forestall.v1.DeleteGroupRequest
+	22,  // 136: forestall.v1.ControlPlane.StartOperation:input_type -> forestall.v1.StartOperationRequest
+	24,  // 137: forestall.v1.ControlPlane.ListOperations:input_type -> forestall.v1.ListOperationsRequest
+	26,  // 138: forestall.v1.ControlPlane.GetOperation:input_type -> forestall.v1.GetOperationRequest
+	28,  // 139: forestall.v1.ControlPlane.ApproveOperation:input_type -> forestall.v1.ApproveOperationRequest
+	30,  // 140: forestall.v1.ControlPlane.PauseOperation:input_type -> forestall.v1.PauseOperationRequest
+	32,  // 141: forestall.v1.ControlPlane.CancelOperation:input_type -> forestall.v1.CancelOperationRequest
+	34,  // 142: forestall.v1.ControlPlane.MarkOutcome:input_type -> forestall.v1.MarkOutcomeRequest
+	36,  // 143: forestall.v1.ControlPlane.ListModels:input_type -> forestall.v1.ListModelsRequest
+	38,  // 144: forestall.v1.ControlPlane.GetModel:input_type -> forestall.v1.GetModelRequest
+	40,  // 145: forestall.v1.ControlPlane.AddModel:input_type -> forestall.v1.AddModelRequest
+	42,  // 146: forestall.v1.ControlPlane.PromoteModel:input_type -> forestall.v1.PromoteModelRequest
+	44,  // 147: forestall.v1.ControlPlane.DemoteModel:input_type -> forestall.v1.DemoteModelRequest
+	46,  // 148: forestall.v1.ControlPlane.ListResources:input_type -> forestall.v1.ListResourcesRequest
+	48,  // 149: forestall.v1.ControlPlane.GetResource:input_type -> forestall.v1.GetResourceRequest
+	50,  // 150: forestall.v1.ControlPlane.ListNodes:input_type -> forestall.v1.ListNodesRequest
+	52,  // 151: forestall.v1.ControlPlane.GetNode:input_type -> forestall.v1.GetNodeRequest
+	54,  // 152: forestall.v1.ControlPlane.RemoveNode:input_type -> forestall.v1.RemoveNodeRequest
+	56,  // 153: forestall.v1.ControlPlane.ListServers:input_type -> forestall.v1.ListServersRequest
+	58,  // 154: forestall.v1.ControlPlane.RemoveServer:input_type -> forestall.v1.RemoveServerRequest
+	60,  // 155: forestall.v1.ControlPlane.TransferLeadership:input_type -> forestall.v1.TransferLeadershipRequest
+	62,  // 156: forestall.v1.ControlPlane.Plan:input_type -> forestall.v1.PlanRequest
+	64,  // 157: forestall.v1.ControlPlane.Explain:input_type -> forestall.v1.ExplainRequest
+	66,  // 158: forestall.v1.ControlPlane.ListDecisions:input_type -> forestall.v1.ListDecisionsRequest
+	68,  // 159: forestall.v1.ControlPlane.ListHolds:input_type -> forestall.v1.ListHoldsRequest
+	70,  // 160: forestall.v1.ControlPlane.SetHold:input_type -> forestall.v1.SetHoldRequest
+	72,  // 161: forestall.v1.ControlPlane.LiftHold:input_type -> forestall.v1.LiftHoldRequest
+	74,  // 162: forestall.v1.ControlPlane.ClearStorm:input_type -> forestall.v1.ClearStormRequest
+	76,  // 163: forestall.v1.ControlPlane.CreateToken:input_type -> forestall.v1.CreateTokenRequest
+	78,  // 164: forestall.v1.ControlPlane.ListTokens:input_type -> forestall.v1.ListTokensRequest
+	80,  // 165: forestall.v1.ControlPlane.RevokeToken:input_type -> forestall.v1.RevokeTokenRequest
+	95,  // 166: forestall.v1.ControlPlane.ListEvents:input_type -> forestall.v1.ListEventsRequest
+	82,  // 167: forestall.v1.ControlPlane.SaveSnapshot:input_type -> forestall.v1.SaveSnapshotRequest
+	84,  // 168: forestall.v1.ControlPlane.StageSnapshot:input_type -> forestall.v1.StageSnapshotRequest
+	86,  // 169: forestall.v1.ControlPlane.RestoreSnapshot:input_type -> forestall.v1.RestoreSnapshotRequest
+	90,  // 170: forestall.v1.ControlPlane.AcceptGroup:input_type -> forestall.v1.AcceptGroupRequest
+	93,  // 171: forestall.v1.ControlPlane.WaiveNode:input_type -> forestall.v1.WaiveNodeRequest
+	97,  // 172: forestall.v1.ControlPlane.Watch:input_type -> forestall.v1.WatchRequest
+	99,  // 173: forestall.v1.Enrollment.Enroll:input_type -> forestall.v1.EnrollRequest
+	101, // 174: forestall.v1.AgentLink.Connect:input_type -> forestall.v1.ConnectRequest
+	120, // 175: forestall.v1.AgentLink.Renew:input_type -> forestall.v1.RenewRequest
+	122, // 176: forestall.v1.AgentPeer.Promise:input_type -> forestall.v1.PromiseRequest
+	124, // 177: forestall.v1.AgentPeer.Acquit:input_type -> forestall.v1.AcquitRequest
+	128, // 178: forestall.v1.AgentPeer.Stands:input_type -> forestall.v1.StandsRequest
+	126, // 179: forestall.v1.AgentPeer.BreakGlass:input_type -> forestall.v1.BreakGlassRequest
+	3,   // 180: forestall.v1.AgentPeer.GetReplication:input_type -> forestall.v1.GetReplicationRequest
+	175, // 181: forestall.v1.AgentPeer.ReleaseWatchdog:input_type -> forestall.v1.ReleaseWatchdogRequest
+	1,   // 182: forestall.v1.AgentPeer.GetMetrics:input_type -> forestall.v1.GetMetricsRequest
+	6,   // 183: forestall.v1.ControlPlane.GetStatus:output_type -> forestall.v1.GetStatusResponse
+	9,   // 184: forestall.v1.ControlPlane.ListEnvironments:output_type -> forestall.v1.ListEnvironmentsResponse
+	11,  // 185: forestall.v1.ControlPlane.ApplyEnvironment:output_type -> forestall.v1.ApplyEnvironmentResponse
+	13,  // 186: forestall.v1.ControlPlane.DeleteEnvironment:output_type -> forestall.v1.DeleteEnvironmentResponse
+	15,  // 187: forestall.v1.ControlPlane.ListGroups:output_type -> forestall.v1.ListGroupsResponse
+	17,  // 188: forestall.v1.ControlPlane.GetGroup:output_type -> forestall.v1.GetGroupResponse
+	19,  // 189: forestall.v1.ControlPlane.ApplyGroup:output_type -> forestall.v1.ApplyGroupResponse
+	21,  // 190: forestall.v1.ControlPlane.DeleteGroup:output_type -> forestall.v1.DeleteGroupResponse
+	23,  // 191: forestall.v1.ControlPlane.StartOperation:output_type -> forestall.v1.StartOperationResponse
+	25,  // 192: forestall.v1.ControlPlane.ListOperations:output_type -> forestall.v1.ListOperationsResponse
+	27,  // 193: forestall.v1.ControlPlane.GetOperation:output_type -> forestall.v1.GetOperationResponse
+	29,  // 194: forestall.v1.ControlPlane.ApproveOperation:output_type -> forestall.v1.ApproveOperationResponse
+	31,  // 195: forestall.v1.ControlPlane.PauseOperation:output_type -> forestall.v1.PauseOperationResponse
+	33,  // 196: forestall.v1.ControlPlane.CancelOperation:output_type -> forestall.v1.CancelOperationResponse
+	35,  // 197: forestall.v1.ControlPlane.MarkOutcome:output_type -> forestall.v1.MarkOutcomeResponse
+	37,  // 198: forestall.v1.ControlPlane.ListModels:output_type -> forestall.v1.ListModelsResponse
+	39,  // 199: forestall.v1.ControlPlane.GetModel:output_type -> forestall.v1.GetModelResponse
+	41,  // 200: forestall.v1.ControlPlane.AddModel:output_type -> forestall.v1.AddModelResponse
+	43,  // 201: forestall.v1.ControlPlane.PromoteModel:output_type -> forestall.v1.PromoteModelResponse
+	45,  // 202: forestall.v1.ControlPlane.DemoteModel:output_type -> forestall.v1.DemoteModelResponse
+	47,  // 203: forestall.v1.ControlPlane.ListResources:output_type -> forestall.v1.ListResourcesResponse
+	49,  // 204: forestall.v1.ControlPlane.GetResource:output_type -> forestall.v1.GetResourceResponse
+	51,  // 205: forestall.v1.ControlPlane.ListNodes:output_type -> forestall.v1.ListNodesResponse
+	53,  // 206: forestall.v1.ControlPlane.GetNode:output_type -> forestall.v1.GetNodeResponse
+	55,  // 207: forestall.v1.ControlPlane.RemoveNode:output_type -> forestall.v1.RemoveNodeResponse
+	57,  // 208: forestall.v1.ControlPlane.ListServers:output_type -> forestall.v1.ListServersResponse
+	59,  // 209: forestall.v1.ControlPlane.RemoveServer:output_type -> forestall.v1.RemoveServerResponse
+	61,  // 210: forestall.v1.ControlPlane.TransferLeadership:output_type -> forestall.v1.TransferLeadershipResponse
+	63,  // 211: forestall.v1.ControlPlane.Plan:output_type -> forestall.v1.PlanResponse
+	65,  // 212: forestall.v1.ControlPlane.Explain:output_type -> forestall.v1.ExplainResponse
+	67,  // 213: forestall.v1.ControlPlane.ListDecisions:output_type -> forestall.v1.ListDecisionsResponse
+	69,  // 214: forestall.v1.ControlPlane.ListHolds:output_type -> forestall.v1.ListHoldsResponse
+	71,  // 215: forestall.v1.ControlPlane.SetHold:output_type -> forestall.v1.SetHoldResponse
+	73,  // 216: forestall.v1.ControlPlane.LiftHold:output_type -> forestall.v1.LiftHoldResponse
+	75,  // 217: forestall.v1.ControlPlane.ClearStorm:output_type -> forestall.v1.ClearStormResponse
+	77,  // 218: forestall.v1.ControlPlane.CreateToken:output_type -> forestall.v1.CreateTokenResponse
+	79,  // 219: forestall.v1.ControlPlane.ListTokens:output_type -> forestall.v1.ListTokensResponse
+	81,  // 220: forestall.v1.ControlPlane.RevokeToken:output_type -> forestall.v1.RevokeTokenResponse
+	96,  // 221: forestall.v1.ControlPlane.ListEvents:output_type -> forestall.v1.ListEventsResponse
+	83,  // 222: forestall.v1.ControlPlane.SaveSnapshot:output_type -> forestall.v1.SaveSnapshotResponse
+	85,  // 223: forestall.v1.ControlPlane.StageSnapshot:output_type -> forestall.v1.StageSnapshotResponse
+	87,  // 224: forestall.v1.ControlPlane.RestoreSnapshot:output_type -> forestall.v1.RestoreSnapshotResponse
+	91,  // 225: forestall.v1.ControlPlane.AcceptGroup:output_type -> forestall.v1.AcceptGroupResponse
+	94,  // 226: forestall.v1.ControlPlane.WaiveNode:output_type -> forestall.v1.WaiveNodeResponse
+	98,  // 227: forestall.v1.ControlPlane.Watch:output_type -> forestall.v1.WatchResponse
+	100, // 228: forestall.v1.Enrollment.Enroll:output_type -> forestall.v1.EnrollResponse
+	107, // 229: forestall.v1.AgentLink.Connect:output_type -> forestall.v1.ConnectResponse
+	121, // 230: forestall.v1.AgentLink.Renew:output_type -> forestall.v1.RenewResponse
+	123, // 231: forestall.v1.AgentPeer.Promise:output_type -> forestall.v1.PromiseResponse
+	125, // 232: forestall.v1.AgentPeer.Acquit:output_type -> forestall.v1.AcquitResponse
+	129, // 233: forestall.v1.AgentPeer.Stands:output_type -> forestall.v1.StandsResponse
+	127, // 234: forestall.v1.AgentPeer.BreakGlass:output_type -> forestall.v1.BreakGlassResponse
+	4,   // 235: forestall.v1.AgentPeer.GetReplication:output_type -> forestall.v1.GetReplicationResponse
+	176, // 236: forestall.v1.AgentPeer.ReleaseWatchdog:output_type -> forestall.v1.ReleaseWatchdogResponse
+	2,   // 237: forestall.v1.AgentPeer.GetMetrics:output_type -> forestall.v1.GetMetricsResponse
+	183, // [183:238] is the sub-list for method output_type
+	128, // [128:183] is the sub-list for method input_type
+	128, // [128:128] is the sub-list for extension type_name
+	128, // [128:128] is the sub-list for extension extendee
+	0,   // [0:128] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_forestall_proto_init() }

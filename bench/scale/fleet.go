@@ -46,7 +46,12 @@ func (f *fleet) groups() int { return 2 * f.size }
 
 // routedEverywhere returns the number of groups that keep the default of listening on every node.
 // Each change of such a route is work for all agents, which share this machine.
-func (f *fleet) routedEverywhere() int { return max(1, min(f.groups(), f.sharedRoutes/f.size)) }
+func (f *fleet) routedEverywhere() int {
+	if f.size <= 100 {
+		return f.groups()
+	}
+	return max(1, min(f.groups(), f.sharedRoutes))
+}
 
 func (f *fleet) start(ctx context.Context) (err error) {
 	for len(f.workers)*agentsPerWorker < f.size || len(f.workers)%len(environments) != 0 {
@@ -56,6 +61,7 @@ func (f *fleet) start(ctx context.Context) (err error) {
 		}
 		f.workers = append(f.workers, worker)
 	}
+	go f.collectInTurn(ctx)
 	if f.serverDir, err = os.MkdirTemp("", "forestall-scale-"); err != nil {
 		return err
 	}
@@ -112,9 +118,7 @@ func (f *fleet) join(ctx context.Context, i int) error {
 	cfg.Peer = cfg.Address + ":7600"
 	cfg.DataDir, cfg.Slots = filepath.Join(f.agentsDir, string(cfg.Node)), 32
 	cfg.Servers, cfg.JoinToken = f.cluster.Addresses, token.GetSecret()
-	// The garbage collector settings apply to the whole worker process. Different values keep
-	// the workers from collecting garbage at the same time.
-	cfg.MemoryLimit, cfg.GCPercent = 4<<30, 500+25*(i%len(f.workers)%20)
+	cfg.MemoryLimit, cfg.GCPercent = 4<<30, 1000 // both apply to the whole worker process; see collectInTurn
 	f.nodes = append(f.nodes, cfg)
 	return f.call(i, "Worker.Start", cfg)
 }

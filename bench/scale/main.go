@@ -1,5 +1,4 @@
-// Command scale measures a cluster of three real server processes with up to thousands
-// of agents.
+// Command scale measures a cluster of three real server processes with hundreds of agents.
 //
 // The agents run in worker processes. They use the real enrolment, mTLS streams, evidence,
 // task, lease and guardian code. Their driver, probes and router are in memory, and they
@@ -31,7 +30,7 @@ type options struct {
 
 func main() {
 	var o options
-	sizes := flag.String("agents", "10,100,1000", "comma-separated fleet sizes")
+	sizes := flag.String("agents", "10,100,500", "comma-separated fleet sizes")
 	flag.StringVar(&o.bin, "bin", "bin", "directory of the built binaries")
 	flag.StringVar(&o.profiles, "profiles", "", "directory for CPU and heap profiles, and the servers' logs")
 	flag.DurationVar(&o.steady, "steady", 20*time.Second, "duration of the steady-state measurement")
@@ -39,7 +38,7 @@ func main() {
 	flag.IntVar(&o.warmUpGroups, "warm-up", 3000, "number of groups to replace before the soak test")
 	flag.IntVar(&o.faults, "faults", 100, "number of crashes for the fault-to-task latency; 0 measures only the steady state")
 	flag.IntVar(&o.starting, "starting", 4, "number of new groups that start at the same time")
-	flag.IntVar(&o.sharedRoutes, "shared-routes", 20000, "limit of agents times groups that every node routes; two nodes route each further group")
+	flag.IntVar(&o.sharedRoutes, "shared-routes", 10, "number of groups that every node routes, above 100 agents; two nodes route each further group")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	var err error
@@ -75,6 +74,8 @@ func run(ctx context.Context, o options, sizes string) (err error) {
 func runSize(ctx context.Context, o options, size int, results *table) error {
 	f := &fleet{options: o, size: size, results: results}
 	defer f.stop()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	results.add("agents", "%d", size)
 	results.add("groups, routed by every node", "%d, %d", f.groups(), f.routedEverywhere())
 	steps := []func(context.Context) error{f.start, f.applyGroups, f.measureSteadyState}

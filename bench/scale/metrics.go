@@ -44,6 +44,9 @@ func (f *fleet) get(ctx context.Context, server, path string) ([]byte, error) {
 		return nil, err
 	}
 	body, err := io.ReadAll(resp.Body)
+	if err == nil && resp.StatusCode != http.StatusOK {
+		err = fmt.Errorf("%s of %s: %s", path, server, body)
+	}
 	return body, errors.Join(err, resp.Body.Close())
 }
 

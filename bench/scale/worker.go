@@ -24,8 +24,8 @@ import (
 const (
 	// agentsPerWorker is small, because the agents of a process pause together for garbage
 	// collection, and a saturated Go scheduler delays network reads by seconds.
-	agentsPerWorker = 120
-	workerHeap      = 1 << 30
+	agentsPerWorker = 50
+	workerHeap      = 300 << 20
 	workerArgument  = "worker"
 )
 
@@ -41,9 +41,7 @@ func startWorker(w *world) (*workerProcess, error) {
 	if err != nil {
 		return nil, err
 	}
-	// At nice level 3, nine worker processes together get the one core that they need, and leave
-	// the rest to the servers.
-	p := &workerProcess{cmd: exec.Command("nice", "-n", "3", self, workerArgument)}
+	p := &workerProcess{cmd: exec.Command(self, workerArgument)}
 	p.cmd.Env, p.cmd.Stderr = append(os.Environ(), "GOMAXPROCS=1", "GODEBUG=gcshrinkstackoff=1"), os.Stderr
 	var conns [2]net.Conn
 	for i := range conns {

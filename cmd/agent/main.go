@@ -226,6 +226,7 @@ func serve(ctx context.Context, cfg agent.Config, o options, level *slog.LevelVa
 		return err
 	}
 	snmp.Shared.StoreIn(filepath.Join(cfg.DataDir, "interfaces"), log)
+	keepMemoryHeadroom(ctx, int64(cfg.MemoryLimit))
 	issued := tlsx.WorkloadIn(cfg.DataDir)
 	var router atomic.Pointer[proxy.Proxy]
 	defer router.Store(nil) // an agent that has failed has no clients to wait for

@@ -75,7 +75,7 @@ func TestInvalidCommandLineIsUsageError(t *testing.T) {
 // Runs the real program with a workload, a guardian and mutual TLS, from joining to clean-up.
 func TestBenchRunsRealAgentAndCleansUp(t *testing.T) {
 	dir := t.TempDir()
-	f, err := measure(t.Context(), dir, 0, 2*time.Second, []int{3})
+	f, err := measure(t.Context(), dir, 0, 2*time.Second, []int{3}, 2)
 	if err != nil {
 		t.Fatal(err)
 	}

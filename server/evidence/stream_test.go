@@ -60,7 +60,7 @@ func (a *reporter) check(o forestall.Observed) {
 }
 
 func (a *reporter) reconnect(s *Store, now time.Time) {
-	a.table.Restart(now)
+	a.table.Restart(now, func(forestall.ResourceID) bool { return true })
 	a.decoder, a.stream, a.newStatus = heartbeat.Decoder{}, s.Stream(a.node), a.status
 	for signal, e := range a.latest {
 		if e.Fresh(now, time.Hour) {

@@ -38,8 +38,8 @@ func metric(c *Cluster, s *Server, prefix string) float64 {
 	c.must(errors.Join(err, res.Body.Close()))
 	sum := 0.0
 	for line := range strings.Lines(string(text)) {
-		if name, value, ok := strings.Cut(strings.TrimSpace(line), "} "); ok && strings.HasPrefix(name, prefix) {
-			v, err := strconv.ParseFloat(value, 64)
+		if fields := strings.Fields(line); strings.HasPrefix(line, prefix) {
+			v, err := strconv.ParseFloat(fields[len(fields)-1], 64)
 			c.must(err)
 			sum += v
 		}

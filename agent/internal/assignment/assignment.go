@@ -74,7 +74,7 @@ type Assignment struct {
 	Members map[forestall.GroupID][]lease.Member
 	// Copies lists the resources of each database that directs readers to its standbys.
 	Copies map[forestall.GroupID][]Copy
-	// Kept is the set of resources for whose group IsKept is true.
+	// Kept has the resources of the groups for which IsKept is true, and whether each is cross-site.
 	Kept map[forestall.ResourceID]bool
 	// Servers lists the addresses of all servers at the time of the assignment.
 	Servers []string
@@ -192,7 +192,7 @@ func decode(m *forestallpb.Assignment, decoded map[string]*forestall.GroupSpec) 
 		one.Spec = one.Spec.WithDefaults()
 		a.Resources = append(a.Resources, one)
 		if a.IsKept(one.Resource.Group) {
-			a.Kept[one.Resource.ID] = true
+			a.Kept[one.Resource.ID] = a.IsCrossSite(one.Resource.Group)
 		}
 	}
 	for _, r := range m.GetRoutes() {

@@ -139,7 +139,15 @@ func (o *Outbox) BeginSession() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.session++
-	o.latest.Restart(time.Now())
+	o.latest.Restart(time.Now(), func(forestall.ResourceID) bool { return true })
+	o.Wake()
+}
+
+// Resend sends the unexpired items of some resources again, because their receiver has changed.
+func (o *Outbox) Resend(includes func(forestall.ResourceID) bool) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.latest.Restart(time.Now(), includes)
 	o.Wake()
 }
 

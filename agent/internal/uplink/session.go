@@ -23,17 +23,18 @@ import (
 // session is one stream to a server.
 type session struct {
 	*Uplink
-	address       string
-	stream        forestallpb.AgentLink_ConnectClient
-	acks          chan *forestallpb.ReportAck
-	deferred      *forestallpb.Assignment // older than the one in effect; from receive only
-	resumeToken   []byte
-	format        heartbeat.Format              // from send only
-	reported      bool                          // from send only
-	sentHost      *forestall.HostReport         // from send only
-	sentForecasts *forestallpb.ForecastReport   // from send only
-	sentUsage     *forestallpb.NodeUsage        // from send only
-	checks        [8]atomic.Pointer[epochCheck] // of the latest reports
+	address         string
+	stream          forestallpb.AgentLink_ConnectClient
+	acks            chan *forestallpb.ReportAck
+	deferred        *forestallpb.Assignment // older than the one in effect; from receive only
+	resumeToken     []byte
+	format          heartbeat.Format              // from send only
+	crossSiteStream uint64                        // from send only
+	reported        bool                          // from send only
+	sentHost        *forestall.HostReport         // from send only
+	sentForecasts   *forestallpb.ForecastReport   // from send only
+	sentUsage       *forestallpb.NodeUsage        // from send only
+	checks          [8]atomic.Pointer[epochCheck] // of the latest reports
 }
 
 // epochCheck receives the epochs that the leader confirms in response to one report.
@@ -83,6 +84,10 @@ func (s *session) send(ctx context.Context) error {
 				s.up.Set(1)
 				s.cfg.Log.Info("reporting to the leader")
 			}
+			if stream := ack.GetCrossSiteStream(); stream != s.crossSiteStream {
+				s.crossSiteStream = stream
+				s.cfg.Outbox.Resend(func(id forestall.ResourceID) bool { return s.cfg.Kept()[id] })
+			}
 			if ids := s.cfg.Outbox.Ack(acked); len(ids) > 0 {
 				if err := s.cfg.OnResultsAcked(ids...); err != nil {
 					s.cfg.Log.Warn("cannot record acknowledged task results; they will be sent again", "err", err)
@@ -111,10 +116,16 @@ func (s *session) send(ctx context.Context) error {
 }
 
 func (s *session) formatOf(id forestall.ResourceID) heartbeat.Format {
-	if s.format == heartbeat.Incremental && s.cfg.Relayed(id) {
+	if s.format != heartbeat.Incremental {
+		return s.format
+	}
+	switch crossSite, kept := s.cfg.Kept()[id]; {
+	case crossSite && s.crossSiteStream != 0:
+		return heartbeat.CrossSite
+	case kept: // the leader must see the items to tell which log they belong to
 		return heartbeat.Full
 	}
-	return s.format
+	return heartbeat.Incremental
 }
 
 func (s *session) report(seq uint64, p outbox.Batch) error {
@@ -124,7 +135,7 @@ func (s *session) report(seq uint64, p outbox.Batch) error {
 		}
 	}
 	r := p.Report
-	r.Assignment = s.cfg.Revision()
+	r.Assignment, r.CrossSiteStream = s.cfg.Revision(), s.crossSiteStream
 	if s.cfg.Host != nil && s.cfg.Host() != s.sentHost {
 		s.sentHost = s.cfg.Host()
 		r.Host = convert.HostReport(*s.sentHost)

@@ -53,9 +53,8 @@ type Config struct {
 	Revision func() uint64
 	// Routers adds the status of the routes to a report.
 	Routers func(r *forestallpb.Report, incremental bool)
-	// Relayed reports whether the leader may pass the items of a resource on to the federation
-	// log. It can do that only with whole items.
-	Relayed func(forestall.ResourceID) bool
+	// Kept returns that field of the assignment in effect.
+	Kept func() map[forestall.ResourceID]bool
 	// Host, Forecasts and Usage are optional. Their result is sent when the pointer has changed.
 	Host      func() *forestall.HostReport
 	Forecasts func() *forestallpb.ForecastReport

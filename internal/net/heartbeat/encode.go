@@ -22,35 +22,45 @@ const (
 	Full
 	// Incremental uses Report.heartbeat.
 	Incremental
+	// CrossSite uses Report.cross_site_heartbeat for evidence. Observations are sent whole, because
+	// the local leader reads them too.
+	CrossSite
 )
 
 // Encode adds the measurements since its last call to r, whose timestamp must be set. It reports
 // whether some are left for another report.
 func (t *Table) Encode(r *forestallpb.Report, formatOf func(forestall.ResourceID) Format) (more bool) {
-	m, now := &forestallpb.Heartbeat{}, r.GetAt().AsTime()
+	local, crossSite, now := &forestallpb.Heartbeat{}, &forestallpb.Heartbeat{}, r.GetAt().AsTime()
 	for i, s := range t.slots {
 		if s == nil || !s.measured {
 			continue
 		}
-		if more = len(r.Evidence)+len(r.Observed)+len(m.Changes) >= maxWholeItems; more {
+		if more = len(r.Evidence)+len(r.Observed)+len(local.Changes)+len(crossSite.Changes) >= maxWholeItems; more {
 			break
 		}
 		format := formatOf(s.evidence.Resource)
+		s.changed = s.changed || format != s.format
 		switch {
 		case format == Incremental:
-			s.addChange(m, uint32(i))
-			confirm(m, uint32(i), now.Sub(s.evidence.At))
+			s.addChange(local, uint32(i))
+			confirm(local, uint32(i), now.Sub(s.evidence.At))
 		case s.observed != nil:
 			r.Observed = append(r.Observed, convert.Observed(*s.observed))
+		case format == CrossSite:
+			s.addChange(crossSite, uint32(i))
+			confirm(crossSite, uint32(i), now.Sub(s.evidence.At))
 		case format == Essential && Calm(&s.evidence):
 			continue
 		default:
 			r.Evidence = append(r.Evidence, convert.Evidence(s.evidence))
 		}
-		s.measured, s.changed = false, format != Incremental
+		s.measured, s.changed, s.format = false, false, format
 	}
-	if len(m.Masks) > 0 {
-		r.Heartbeat = m
+	if len(local.Masks) > 0 {
+		r.Heartbeat = local
+	}
+	if len(crossSite.Masks) > 0 {
+		r.CrossSiteHeartbeat = crossSite
 	}
 	return more
 }

@@ -108,8 +108,8 @@ func TestChangeOfFormatLosesNothing(t *testing.T) {
 	if r := encode(&table, Essential); len(r.GetEvidence()) != 1 || r.GetEvidence()[0].GetSignal() != "probe.work" {
 		t.Errorf("first report: %v", r)
 	}
-	for _, format := range []Format{Incremental, Full, Incremental} {
-		if r := encode(&table, format); len(r.GetEvidence())+len(r.GetHeartbeat().GetChanges()) != 1 {
+	for _, format := range []Format{Incremental, Full, Incremental, CrossSite, Incremental} {
+		if r := encode(&table, format); len(r.GetEvidence())+len(r.GetHeartbeat().GetChanges())+len(r.GetCrossSiteHeartbeat().GetChanges()) != 1 {
 			t.Errorf("format %d: %v", format, r)
 		}
 		table.SetEvidence(calm(0, 1))

@@ -35,6 +35,7 @@ type slot struct {
 	changed  bool // the receiver must get the whole item
 	reworded bool // the receiver has an older reason, which is only displayed
 
+	format                 Format // of the last report
 	sentMeasure, sentLimit float64
 	sentAt                 time.Time // of the last measurement that the receiver got exactly
 }
@@ -137,10 +138,11 @@ func (t *Table) Forget(id forestall.ResourceID) {
 }
 
 // Restart prepares for a receiver that knows nothing. It gets the latest observations and all
-// unexpired evidence, without waiting for the next measurements.
-func (t *Table) Restart(now time.Time) {
+// unexpired evidence of the given resources, without waiting for the next measurements. What was
+// sent as CrossSite is always included, because no restart keeps its receiver.
+func (t *Table) Restart(now time.Time, includes func(forestall.ResourceID) bool) {
 	for _, s := range t.slots {
-		if s != nil {
+		if s != nil && (s.format == CrossSite || includes(s.evidence.Resource)) {
 			s.changed = true
 			s.measured = s.measured || s.observed != nil || now.Sub(s.evidence.At) <= s.evidence.TTL.D()
 		}

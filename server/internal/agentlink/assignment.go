@@ -55,7 +55,7 @@ func (hub *Hub) Assign(s fsm.State) {
 		base := sess.last
 		if base.Common == nil {
 			base, sess.resumeToken = hub.resumes.base(sess.resumeToken), nil
-		} else if slices.Equal(next.Resources, base.Resources) && sess.delivery.postpone() {
+		} else if sess.deltas && slices.Equal(next.Resources, base.Resources) && sess.delivery.postpone() {
 			continue
 		}
 		var m *forestallpb.Assignment

@@ -5,7 +5,6 @@ import (
 	"io"
 	"log/slog"
 	"slices"
-	"sync"
 
 	"google.golang.org/grpc"
 
@@ -57,7 +56,6 @@ func (l Leader) Serve(datacenter string, stream forestallpb.FederationLink_Relay
 func (l Leader) serveAgent(ctx context.Context, datacenter string, hello *forestallpb.RelayRequest, out chan<- *forestallpb.RelayResponse) *relayedAgent {
 	ctx, end := context.WithCancel(ctx)
 	a := &relayedAgent{node: hello.GetNode(), state: l.State, context: func() context.Context { return ctx }, end: end, in: make(chan *forestallpb.ConnectRequest, 256), out: out}
-	a.overrun = sync.OnceFunc(func() { go a.close() })
 	a.deliver(hello.GetMessage())
 	go func() {
 		defer a.close()
@@ -76,23 +74,26 @@ func (l Leader) serveAgent(ctx context.Context, datacenter string, hello *forest
 type relayedAgent struct {
 	grpc.ServerStream // nil; sessions use only the methods below
 
-	node         string
-	state        func() fsm.State
-	context      func() context.Context
-	end, overrun func()
-	in           chan *forestallpb.ConnectRequest
-	out          chan<- *forestallpb.RelayResponse
-	idle         *forestallpb.ConnectRequest // repeated at each heartbeat; nil if the agent is not idle
+	node    string
+	state   func() fsm.State
+	context func() context.Context
+	end     func()
+	overrun bool // a message was dropped, on which later ones may depend
+	acked   bool // an acknowledgement has announced what this leader accepts
+	in      chan *forestallpb.ConnectRequest
+	out     chan<- *forestallpb.RelayResponse
+	idle    *forestallpb.ConnectRequest // repeated at each heartbeat; nil if the agent is not idle
 }
 
 func (a *relayedAgent) deliver(m *forestallpb.ConnectRequest) {
-	if m == nil {
+	if m == nil || a.overrun {
 		return
 	}
 	select {
 	case a.in <- m:
 	default:
-		a.overrun()
+		a.overrun = true
+		go a.close()
 	}
 }
 
@@ -116,8 +117,11 @@ func (a *relayedAgent) Recv() (*forestallpb.ConnectRequest, error) {
 }
 
 func (a *relayedAgent) Send(m *forestallpb.ConnectResponse) error {
-	if ack := m.GetAck(); ack != nil && len(ack.GetScores())+len(ack.GetNear()) == 0 {
-		return nil
+	if ack := m.GetAck(); ack != nil {
+		if a.acked && len(ack.GetScores())+len(ack.GetNear())+len(ack.GetHandOvers())+len(ack.GetFailedEndpoints()) == 0 {
+			return nil
+		}
+		a.acked = true
 	}
 	if as := m.GetAssignment(); as != nil {
 		s := a.state()

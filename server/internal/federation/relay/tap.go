@@ -23,6 +23,9 @@ type tap struct {
 
 	open, ended     bool // state of the session with the federation log, and of the agent's stream
 	reported, acked time.Time
+	seq             uint64                      // of the last report that could be relayed
+	streams         uint64                      // incremented whenever the agent must send its cross-site evidence whole
+	incremental     bool                        // the session with the federation log accepts heartbeats
 	idle            *forestallpb.ConnectRequest // the report that each heartbeat implies
 	ack             *forestallpb.ReportAck
 	tasks           map[string]bool // relayed and not finished
@@ -47,6 +50,14 @@ func (t *tap) forward(m *forestallpb.ConnectRequest) {
 	if t.open {
 		t.relay.send(&forestallpb.RelayRequest{Node: string(t.node), Message: m})
 	}
+}
+
+// stream returns the value for ReportAck.cross_site_stream.
+func (t *tap) stream() uint64 {
+	if t.open && t.incremental {
+		return t.streams
+	}
+	return 0
 }
 
 func (t *tap) close() {
@@ -110,6 +121,13 @@ func (t *tap) report(s fsm.State, r *forestallpb.Report) {
 		return
 	}
 	t.connect(s)
+	if r.GetSeq() != t.seq+1 { // a heartbeat may not have been relayed
+		t.streams++
+	}
+	t.seq = r.GetSeq()
+	if stream := t.stream(); stream != 0 && stream == r.GetCrossSiteStream() {
+		out.Heartbeat = r.GetCrossSiteHeartbeat()
+	}
 	if idle := idleReport(out); idle == nil || !proto.Equal(idle, t.idle) {
 		t.idle = idle
 		t.forward(&forestallpb.ConnectRequest{Item: &forestallpb.ConnectRequest_Report{Report: out}})
@@ -140,6 +158,7 @@ func (t *tap) connect(s fsm.State) {
 	}
 	if !t.open && relay.send != nil && isPublished {
 		t.open, t.idle, t.withdrawn = true, nil, ""
+		t.streams, t.incremental = t.streams+1, false
 		t.forward(&forestallpb.ConnectRequest{Item: &forestallpb.ConnectRequest_Hello{Hello: &forestallpb.Hello{
 			Node: string(t.node), Cluster: sites.LogName, InstanceId: n.InstanceID, Peer: t.hello.GetPeer(), BootId: t.hello.GetBootId(), Environment: string(published.Environment),
 			FeatureVersion: t.hello.GetFeatureVersion(),
@@ -151,6 +170,7 @@ func (t *tap) connect(s fsm.State) {
 func (t *tap) Send(m *forestallpb.ConnectResponse) error {
 	if ack := m.GetAck(); ack != nil {
 		t.relay.mu.Lock()
+		ack.CrossSiteStream = t.stream()
 		if time.Since(t.acked) < Timeout {
 			ack.Scores, ack.Near = slices.Concat(ack.Scores, t.ack.GetScores()), slices.Concat(ack.Near, t.ack.GetNear())
 			ack.HandOvers, ack.FailedEndpoints = slices.Concat(ack.HandOvers, t.ack.GetHandOvers()), slices.Concat(ack.FailedEndpoints, t.ack.GetFailedEndpoints())
@@ -163,7 +183,7 @@ func (t *tap) Send(m *forestallpb.ConnectResponse) error {
 // idleReport returns only the router status of agent report r, without a timestamp. It returns
 // nil if r has evidence or observations, or announces a shutdown.
 func idleReport(r *forestallpb.Report) *forestallpb.ConnectRequest {
-	if len(r.GetEvidence())+len(r.GetObserved()) > 0 || r.GetShuttingDown() {
+	if len(r.GetEvidence())+len(r.GetObserved()) > 0 || r.GetHeartbeat() != nil || r.GetShuttingDown() {
 		return nil
 	}
 	return &forestallpb.ConnectRequest{Item: &forestallpb.ConnectRequest_Report{Report: &forestallpb.Report{Routers: r.GetRouters()}}}
