@@ -413,6 +413,29 @@ func (c meteredConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
+func TestCrossSiteEvidenceIsConfirmedAcrossWANOutages(t *testing.T) {
+	withSites(t, 1, func(t *testing.T, s *sites) {
+		s.federate(true)
+		s.east.Apply(crossSite(1, "west.main"))
+		for _, site := range []string{"west", "east"} {
+			s.untilProtected(1)
+			s.isolate(site)
+			time.Sleep(5 * time.Second)
+			s.cut()
+			s.untilAvailable(2 * time.Minute)
+			s.untilProtected(1)
+			time.Sleep(30 * time.Second)
+			for _, r := range s.state().ResourcesOf("db") {
+				got := slowCall(t, s.east.API.GetResource, &forestallpb.GetResourceRequest{Id: string(r.ID)})
+				fresh := func(e *forestallpb.Evidence) bool { return time.Since(e.GetAt().AsTime()) < 3*time.Second }
+				if !slices.ContainsFunc(got.GetEvidence(), fresh) {
+					t.Errorf("after an outage of %s, %s has no fresh evidence: %v", site, r.ID, got.GetEvidence())
+				}
+			}
+		}
+	})
+}
+
 // TestFederationIdleTraffic measures what the servers send between sites, in virtual time.
 func TestFederationIdleTraffic(t *testing.T) {
 	if *siteSeeds == 0 {

@@ -53,6 +53,13 @@ func FuzzAgentMessageDoesNotCrashLeader(f *testing.F) {
 		{Item: &forestallpb.ConnectRequest_Report{Report: &forestallpb.Report{At: far, Observed: []*forestallpb.Observed{
 			{Resource: "shop-1", Running: "yes", Ready: true, At: at, Data: &forestallpb.DataState{LagBytes: -1, Waits: &forestallpb.Synchrony{K: -1}}},
 		}, Routers: []*forestallpb.RouterStatus{{Group: "shop", Waiting: -1, Endpoints: []*forestallpb.EndpointStatus{{Open: math.MinInt32}}}}}}},
+		{Item: &forestallpb.ConnectRequest_Report{Report: &forestallpb.Report{At: at, RouteSummary: &forestallpb.RouteSummary{Cleared: []string{"shop"}}, Heartbeat: &forestallpb.Heartbeat{
+			Changes: []*forestallpb.SlotChange{
+				{Item: &forestallpb.SlotChange_Evidence{Evidence: &forestallpb.Evidence{Resource: "shop-1", Signal: "disk.used.forecast", Ttl: durationpb.New(time.Second)}}},
+				{Slot: 1, Item: &forestallpb.SlotChange_Observed{Observed: &forestallpb.Observed{Resource: "shop-1", Running: "yes"}}},
+			},
+			MeasureSlots: []uint32{1}, Measures: []float64{math.NaN()}, Words: []uint32{0}, Masks: []uint64{3}, Ages: []int64{math.MinInt64},
+		}}}},
 		{Item: &forestallpb.ConnectRequest_Task{Task: &forestallpb.TaskUpdate{Id: "x", Done: true}}},
 		{Item: &forestallpb.ConnectRequest_Hello{Hello: &forestallpb.Hello{}}},
 	} {
