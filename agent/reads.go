@@ -27,7 +27,7 @@ func (a *Agent) openReads(peerClient *peers.Client) (err error) {
 			return err
 		}
 	}
-	a.reads = reads.New(reads.Config{Router: a.readRouter, Ask: peerClient.Replication, InUse: a.usage.InUse, Node: a.cfg.Node, Log: a.log})
+	a.reads = reads.New(reads.Config{Router: a.readRouter, Ask: peerClient.Replication, Log: a.log})
 	a.roleChecks = rolecheck.New(rolecheck.Config{
 		Host: a.cfg.Address, Labels: a.cfg.Labels, Latest: a.latestCheck, Leases: a.guardian.Leases, Standing: a.reads.Standing, Log: a.log,
 	})

@@ -17,8 +17,9 @@ type clients struct {
 
 func (c clients) Begin(ctx context.Context, group forestall.GroupID) (wasUnused bool) {
 	awaitAdvice := c.a.usage.Begin(group)
-	if c.readers {
-		c.a.reads.Await(ctx, group)
+	if c.readers && !c.a.reads.UsesPrimary(group) {
+		c.a.validEpochs.Resume(group) // for a later fallback
+		return awaitAdvice != nil
 	}
 	c.a.validEpochs.Await(ctx, group)
 	if awaitAdvice != nil && c.a.assignments.Current().Balances(group) {

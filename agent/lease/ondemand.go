@@ -21,26 +21,33 @@ func (s *ValidEpochs) OnDemand(inUse func(forestall.GroupID) bool) {
 
 func (s *ValidEpochs) unused(group forestall.GroupID) bool { return s.inUse != nil && !s.inUse(group) }
 
-// Await resumes the queries for a group that has come into use, and waits for the first response.
-// It returns immediately for other groups.
+// Resume resumes the queries for a group that has come into use.
+func (s *ValidEpochs) Resume(group forestall.GroupID) { s.resume(group) }
+
+// Await is like Resume, but also waits for the first response. It returns immediately for a
+// group that was already in use.
 func (s *ValidEpochs) Await(ctx context.Context, group forestall.GroupID) {
+	if answered, deadline := s.resume(group); answered != nil {
+		select {
+		case <-answered:
+		case <-time.After(time.Until(deadline)):
+		case <-ctx.Done():
+		}
+	}
+}
+
+func (s *ValidEpochs) resume(group forestall.GroupID) (answered <-chan struct{}, deadline time.Time) {
 	s.mu.Lock()
+	defer s.mu.Unlock()
 	g := s.groups[group]
-	if g != nil && g.idle {
+	if g == nil {
+		return nil, time.Time{}
+	}
+	if g.idle {
 		g.wake()
 		signal(s.kick)
 	}
-	if g == nil || g.answered == nil {
-		s.mu.Unlock()
-		return
-	}
-	answered, deadline := g.answered, g.wokeAt.Add(awaitAnswer)
-	s.mu.Unlock()
-	select {
-	case <-answered:
-	case <-time.After(time.Until(deadline)):
-	case <-ctx.Done():
-	}
+	return g.answered, g.wokeAt.Add(awaitAnswer)
 }
 
 func (g *trackedEpoch) wake() {

@@ -40,11 +40,8 @@ type Router interface {
 type Config struct {
 	Router Router // nil if the node routes nothing
 	// Ask returns the latest status check of a resource on a member's node, and its age.
-	Ask  func(ctx context.Context, m lease.Member, id forestall.ResourceID) (forestall.Observed, time.Duration, error)
-	Log  *slog.Logger
-	Node forestall.NodeID
-	// InUse reports whether a group has clients on this node.
-	InUse func(forestall.GroupID) bool
+	Ask func(ctx context.Context, m lease.Member, id forestall.ResourceID) (forestall.Observed, time.Duration, error)
+	Log *slog.Logger
 }
 
 // Service tracks the groups that have a read-only address or role checks on this node. It is
@@ -66,9 +63,6 @@ type group struct {
 	write    forestall.Route // zero unless this node serves the group's read-only address
 	read     forestall.Route
 	verdicts []verdict
-
-	idle   bool // its copies are not polled, and its read route has no endpoint
-	routed bool // the router has an endpoint for its readers
 }
 
 // target is a copy to poll.
@@ -84,10 +78,6 @@ func New(cfg Config) *Service { return &Service{cfg: cfg, wake: make(chan struct
 // Apply passes a new assignment to Run. It does not block.
 func (s *Service) Apply(next *assignment.Assignment) {
 	s.assigned.Store(next)
-	s.reassign()
-}
-
-func (s *Service) reassign() {
 	select {
 	case s.wake <- struct{}{}:
 	default:
@@ -96,6 +86,14 @@ func (s *Service) reassign() {
 
 // NoteLeaderContact records that the assignment is up to date.
 func (s *Service) NoteLeaderContact() { s.leaderAt.Store(new(time.Now())) }
+
+// UsesPrimary reports whether the readers of a group are falling back to its primary.
+func (s *Service) UsesPrimary(id forestall.GroupID) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	g := s.groups[id]
+	return g != nil && primaryEpoch(g.read.Epoch) != 0
+}
 
 // Run polls the copies and updates the router until ctx ends.
 func (s *Service) Run(ctx context.Context) {
@@ -118,9 +116,7 @@ func (s *Service) Run(ctx context.Context) {
 		}
 		if tick = nil; len(s.groups) > 0 { // only this goroutine replaces the map
 			s.updateRouter(ctx)
-			if s.polling() {
-				tick = time.After(pollEvery / 2)
-			}
+			tick = time.After(pollEvery / 2)
 		}
 	}
 }
@@ -149,12 +145,6 @@ func (s *Service) assign(a *assignment.Assignment) (targets map[string]target, u
 	for id, write := range wanted {
 		g := cmp.Or(s.groups[id], &group{since: time.Now()})
 		groups[id], g.write = g, write
-		if idle := s.unneeded(g, a.Copies[id]); idle != g.idle {
-			*g = group{since: time.Now(), write: write, read: g.read, idle: idle}
-		}
-		if g.idle {
-			continue
-		}
 		g.assign(a.Copies[id], cmp.Or(write.Listen.ReadOnly, &forestall.ReadOnlySpec{}).LagLimit())
 		for _, c := range g.copies {
 			if i := slices.IndexFunc(a.Members[id], func(m lease.Member) bool { return m.Node == c.Node }); i >= 0 {
@@ -200,7 +190,6 @@ func (s *Service) updateRouter(ctx context.Context) {
 		if err := s.cfg.Router.Apply(ctx, r); err != nil && ctx.Err() == nil {
 			s.cfg.Log.Warn("read-only address not served", "group", r.Group, "err", err)
 		}
-		s.noteRouted(r)
 	}
 	if s.cfg.Router != nil {
 		s.cfg.Router.SetFailed(closing)
@@ -215,7 +204,7 @@ func (s *Service) decide(now time.Time) (changed []forestall.Route, closing []fo
 	defer s.mu.Unlock()
 	for id, g := range s.groups {
 		write := g.write
-		if g.idle || now.Sub(g.since) < warmUp {
+		if now.Sub(g.since) < warmUp {
 			write.Endpoints = nil
 		}
 		_, fallsBack := fallback(write)

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -33,8 +32,6 @@ type world struct {
 	p, a, b  *database
 	write    forestall.Route
 	noLeader bool
-	unused   atomic.Bool
-	polls    atomic.Int64
 
 	mu      sync.Mutex
 	checks  map[forestall.ResourceID]forestall.Observed
@@ -70,7 +67,6 @@ func (w *world) SetFailed(ids []forestall.ResourceID) {
 func (w *world) ask(_ context.Context, _ lease.Member, id forestall.ResourceID) (forestall.Observed, time.Duration, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.polls.Add(1)
 	o, ok := w.checks[id]
 	if !ok {
 		return o, 0, errors.New("no response")
@@ -121,7 +117,7 @@ func (w *world) after(seconds int, want string) {
 			got = append(got, string(e.Resource))
 		}
 	}
-	if strings.Join(got, " ") != want {
+	if strings.Join(got, " ") != want || w.service.UsesPrimary("db") != strings.HasSuffix(want, primarySuffix) {
 		w.t.Fatalf("readers go to %q, want %q: %+v", got, want, w.service.Status())
 	}
 }
@@ -143,23 +139,6 @@ func (w *world) promoteA() {
 }
 
 var scenarios = map[string]func(w *world){
-	"a node without clients stops polling, and measures again for the first reader": func(w *world) {
-		w.unused.Store(true)
-		w.after(2, "a b")
-		w.after(60, "")
-		w.a.stuck = true
-		polls := w.polls.Load()
-		if w.during(120, ""); w.polls.Load() != polls {
-			w.t.Error("the idle node polls")
-		}
-		w.unused.Store(false)
-		began := time.Now()
-		if w.service.Await(w.t.Context(), "db"); time.Since(began) > pollEvery {
-			w.t.Errorf("the first reader waited %s", time.Since(began))
-		}
-		w.after(0, "b")
-		w.during(90, "b")
-	},
 	"an idle primary causes no lag and no route change": func(w *world) {
 		w.after(2, "a b")
 		version := w.route.Version
@@ -312,7 +291,7 @@ func TestSelection(t *testing.T) {
 					Group: "db", Epoch: 7, Endpoints: []forestall.Endpoint{{Resource: "p", Address: "p:1", Weight: 100}},
 					Listen: forestall.ListenSpec{ReadOnly: &forestall.ReadOnlySpec{Address: "router:2"}},
 				}
-				w.service = New(Config{Router: w, Ask: w.ask, InUse: func(forestall.GroupID) bool { return !w.unused.Load() }, Log: slog.New(slog.DiscardHandler)})
+				w.service = New(Config{Router: w, Ask: w.ask, Log: slog.New(slog.DiscardHandler)})
 				go w.service.Run(t.Context())
 				scenario(w)
 			})
