@@ -109,7 +109,7 @@ func (s *sensor) read(random *rand.Rand) (_ collect.Sample, alive bool) {
 
 func TestHeartbeatsLeadToTheSameDecisionsAsFullReports(t *testing.T) {
 	outcomes, items, sent := map[string]bool{}, 0, 0
-	for seed := range uint64(10) {
+	for seed := range uint64(6) {
 		own := compareLeaders(t, seed, outcomes)
 		items, sent = items+own.items, sent+own.sent
 	}

@@ -48,6 +48,7 @@ func TestRouteChangesAreMergedWhileAnAgentAppliesOne(t *testing.T) {
 	f := newAssignedFleet(t, 8)
 	first := f.reconnect(nil)
 	sess := f.agents.sessions["n0"]
+	f.agents.sessions = map[forestall.NodeID]*session{"n0": sess}
 	for _, id := range []forestall.GroupID{"g1", "g2", "g3"} {
 		f.reroute(id)
 		f.agents.Assign(f.state)
