@@ -23,6 +23,8 @@ type Watch struct {
 	starts map[forestall.ResourceID]chan struct{} // closed at the next start
 	sets   map[forestall.ResourceID]set           // the result of the last scan
 	exits  map[forestall.ResourceID]string        // exit status of the last main process, if it was the agent's child
+	begun  map[forestall.ResourceID]bool          // Begin was called, and Announce has not followed yet
+	runs   map[forestall.ResourceID]int           // number of completed starts
 }
 
 // set is the cached list of a resource's processes, used for monitoring and telemetry. Driver
@@ -111,6 +113,10 @@ func (w *Watch) Announce(id forestall.ResourceID) {
 		delete(w.starts, id)
 	}
 	delete(w.sets, id)
+	if w.begun[id] {
+		delete(w.begun, id)
+		w.runs[id]++
+	}
 }
 
 // Begin clears the previous exit status of resource id. Call it before a start.
@@ -118,6 +124,16 @@ func (w *Watch) Begin(id forestall.ResourceID) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	delete(w.exits, id)
+	if w.begun == nil {
+		w.begun, w.runs = map[forestall.ResourceID]bool{}, map[forestall.ResourceID]int{}
+	}
+	w.begun[id] = true
+}
+
+func (w *Watch) runCount(id forestall.ResourceID) int {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.runs[id]
 }
 
 // nextStart returns a channel that is closed at the next start of resource id.
@@ -140,11 +156,17 @@ func (w *Watch) nextStart(id forestall.ResourceID) <-chan struct{} {
 // been received yet are merged into one.
 func (w *Watch) Gone(ctx context.Context, id forestall.ResourceID, look ProcessLister) <-chan struct{} {
 	out := make(chan struct{}, 1)
+	// A process can exit before the goroutine finds it, so track separately whether one has run.
+	reported := w.runCount(id)
+	_, all, _ := look() // awaitExit repeats a scan that fails
+	ran := len(all) > 0
 	go func() { // exits and closes out when ctx ends
 		defer close(out)
 		for ctx.Err() == nil {
 			started := w.nextStart(id)
-			if w.awaitExit(ctx, id, look) {
+			runs, saw, err := w.awaitExit(ctx, id, look)
+			if ran = ran || saw || runs != reported; ran && err == nil {
+				ran, reported = false, runs
 				select {
 				case out <- struct{}{}:
 				default:
@@ -160,24 +182,25 @@ func (w *Watch) Gone(ctx context.Context, id forestall.ResourceID, look ProcessL
 	return out
 }
 
-// awaitExit waits until all processes of resource id have exited. It returns false if there
-// were none, if they cannot be listed or if ctx ended.
-func (w *Watch) awaitExit(ctx context.Context, id forestall.ResourceID, look ProcessLister) bool {
-	for saw := false; ; saw = true {
+// awaitExit waits until resource id has no processes. It returns the number of starts before
+// its last scan, and whether any scan found a process.
+func (w *Watch) awaitExit(ctx context.Context, id forestall.ResourceID, look ProcessLister) (runs int, saw bool, _ error) {
+	for ; ; saw = true {
+		runs = w.runCount(id)
 		first, all, err := look()
 		switch {
 		case err != nil:
-			return false
+			return runs, saw, err
 		case first.PID != 0:
-			if first.Ended(ctx) != nil {
-				return false
+			if err := first.Ended(ctx); err != nil {
+				return runs, true, err
 			}
 			w.Reap(id, first)
 		case len(all) == 0:
-			return saw
+			return runs, saw, nil
 		default: // do not reap it: it may be a tool whose exit status a running task needs
-			if all[0].Ended(ctx) != nil {
-				return false
+			if err := all[0].Ended(ctx); err != nil {
+				return runs, true, err
 			}
 		}
 	}

@@ -2,6 +2,7 @@ package owned
 
 import (
 	"os"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -27,6 +28,42 @@ func TestPIDsAreCachedLongerAfterStartup(t *testing.T) {
 		}
 		if starting, settled := scansIn(15), scansIn(60); starting != 15 || settled != 6 {
 			t.Errorf("got %d scans in the first 15s and %d in the next minute, want 15 and 6", starting, settled)
+		}
+	})
+}
+
+func TestGoneReportsAnExitThatPrecedesTheFirstScan(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var w Watch
+		gone := w.Gone(t.Context(), "r", func() (procset.Proc, []procset.Proc, error) { return procset.Proc{}, nil, nil })
+		for _, started := range []bool{false, true, false, true} {
+			if started {
+				w.Begin("r")
+			}
+			w.Announce("r")
+			if synctest.Wait(); (len(gone) == 1) != started {
+				t.Fatalf("started: %t, but %d exits were reported", started, len(gone))
+			}
+			if started {
+				<-gone
+			}
+		}
+	})
+}
+
+func TestGoneReportsAnExitImmediatelyAfterTheCall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var w Watch
+		var exited atomic.Bool
+		gone := w.Gone(t.Context(), "r", func() (first procset.Proc, all []procset.Proc, err error) {
+			if time.Sleep(time.Millisecond); !exited.Load() { // a slow scan
+				all = []procset.Proc{{PID: os.Getpid()}}
+			}
+			return first, all, nil
+		})
+		exited.Store(true)
+		if time.Sleep(time.Second); len(gone) != 1 {
+			t.Error("the exit was not reported")
 		}
 	})
 }
