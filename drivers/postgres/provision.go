@@ -226,6 +226,7 @@ func (d *Driver) inspectLocalData(ctx context.Context, ref drivers.Ref, p resour
 	} else if err != nil {
 		return l, fmt.Errorf("run recovery to find the replication position: %w", err)
 	}
+	unblock := d.rejoinUnblocker(ctx, ref, p, r)
 	for {
 		s, err := queryStatus(ctx, ref, p, r.Port)
 		if err != nil {
@@ -242,9 +243,7 @@ func (d *Driver) inspectLocalData(ctx context.Context, ref drivers.Ref, p resour
 			l.at, err = d.endOfWAL(ctx, ref, p, 0)
 			return l, err
 		}
-		if err := d.unblockRejoin(ctx, ref, p, r, s); err != nil {
-			return l, err
-		}
+		unblock(s)
 		ref.Report(10, "recovering: replayed up to "+s.data.Replayed.String())
 		if err := owned.Sleep(ctx, 5*time.Millisecond); err != nil {
 			return l, fmt.Errorf("wait for recovery: %w", err)
@@ -604,6 +603,7 @@ const checkSourceEvery = 50
 // awaitCatchUp waits until a standby streams from its source within postgres.max_lag. It
 // returns immediately for a server without a source.
 func (d *Driver) awaitCatchUp(ctx context.Context, ref drivers.Ref, p resourceDir, r record) (serverStatus, error) {
+	unblock := d.rejoinUnblocker(ctx, ref, p, &r)
 	for try := 1; ; try++ {
 		s, err := queryStatus(ctx, ref, p, r.Port)
 		if err != nil {
@@ -624,9 +624,7 @@ func (d *Driver) awaitCatchUp(ctx context.Context, ref drivers.Ref, p resourceDi
 			return s, err
 		}
 		if s.data.Source != r.Source {
-			if err := d.unblockRejoin(ctx, ref, p, &r, s); err != nil {
-				return s, err
-			}
+			unblock(s)
 		}
 		if s.refetching && s.data.LagBytes == 0 && try%emptyCommitEvery == 0 {
 			if err := commitEmptyTransaction(ctx, ref); err != nil {

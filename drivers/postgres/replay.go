@@ -53,19 +53,22 @@ func (d *Driver) endConflicts(ctx context.Context, ref drivers.Ref, p resourceDi
 }
 
 // unblocker returns a function to call repeatedly while waiting for WAL replay. That function
-// terminates the sessions that block replay, at most once per conflictsEvery, so a promotion
-// without conflicts runs no extra query.
+// terminates the sessions that block replay.
 func (d *Driver) unblocker(ctx context.Context, ref drivers.Ref, p resourceDir, c *pgx.Conn) func() {
 	last := time.Now()
-	return func() {
-		if time.Since(last) < conflictsEvery {
-			return
-		}
-		if err := d.endConflicts(ctx, ref, p, c); err != nil && ctx.Err() == nil {
-			d.cfg.Log.Warn("cannot check for sessions that block WAL replay", "group", ref.Group, "resource", ref.Resource, "err", err)
-		}
-		last = time.Now()
+	return func() { d.tryUnblock(ctx, ref, &last, func() error { return d.endConflicts(ctx, ref, p, c) }) }
+}
+
+// tryUnblock calls unblock if conflictsEvery has passed since last, so a short wait runs no extra
+// query. It only logs an error, because replay may continue without help.
+func (d *Driver) tryUnblock(ctx context.Context, ref drivers.Ref, last *time.Time, unblock func() error) {
+	if time.Since(*last) < conflictsEvery {
+		return
 	}
+	if err := unblock(); err != nil && !errors.Is(err, errRestarted) && ctx.Err() == nil {
+		d.cfg.Log.Warn("cannot unblock WAL replay", "group", ref.Group, "resource", ref.Resource, "err", err)
+	}
+	*last = time.Now()
 }
 
 // resumeReplay resumes WAL replay that an operator paused. If Forestall's role lacks that
@@ -85,23 +88,24 @@ func (d *Driver) resumeReplay(ctx context.Context, ref drivers.Ref, p resourceDi
 	return errRestarted
 }
 
-// unblockRejoin lets a standby that is not connected to its source finish its replay, because
-// PostgreSQL connects only after that. Sessions are terminated only in a synchronous group, whose
-// commits may be waiting for this standby. A delayed standby is left alone.
-func (d *Driver) unblockRejoin(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, s serverStatus) error {
-	if ref.Spec.Delayed() || !s.paused && (s.idle || ref.Spec.Postgres.Sync == 0) {
-		return nil
-	}
-	err := d.pool.use(ctx, ref, p, r.Port, func(c *pgx.Conn) error {
-		if s.paused {
-			return d.resumeReplay(ctx, ref, p, r, c)
+// rejoinUnblocker is like unblocker, for a standby that must finish its replay before it can
+// connect to its source. Sessions are terminated only in a synchronous group, whose commits may be
+// waiting for this standby. A delayed standby is left alone.
+func (d *Driver) rejoinUnblocker(ctx context.Context, ref drivers.Ref, p resourceDir, r *record) func(serverStatus) {
+	last := time.Now()
+	return func(s serverStatus) {
+		if ref.Spec.Delayed() || !s.paused && (s.idle || ref.Spec.Postgres.Sync == 0) {
+			return
 		}
-		return d.endConflicts(ctx, ref, p, c)
-	})
-	if err != nil && !errors.Is(err, errRestarted) {
-		return fmt.Errorf("unblock WAL replay: %w", err)
+		d.tryUnblock(ctx, ref, &last, func() error {
+			return d.pool.use(ctx, ref, p, r.Port, func(c *pgx.Conn) error {
+				if s.paused {
+					return d.resumeReplay(ctx, ref, p, r, c)
+				}
+				return d.endConflicts(ctx, ref, p, c)
+			})
+		})
 	}
-	return nil
 }
 
 // prepareStandby implements Prepare for the target of a switchover. It checks that the standby
