@@ -287,6 +287,7 @@ func (a *Agent) run(ctx context.Context) error {
 	group.Go(func() error { return a.runner.Run(ctx) })
 	group.Go(func() error { a.takeovers.Run(ctx); return nil })
 	group.Go(func() error { return a.applyAssignments(ctx) })
+	group.Go(func() error { a.failed.repeat(ctx, a.router, a.started); return nil })
 	group.Go(func() error { return a.sampler.Run(ctx) })
 	group.Go(func() error { return a.sampler.WatchHardware(ctx) })
 	group.Go(func() error { return a.newUplink(servers).Run(ctx) })

@@ -8,7 +8,6 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/internal/assignment"
-	"github.com/forestall/forestall/agent/internal/pace"
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
@@ -24,17 +23,12 @@ func (a *Agent) applyAssignments(ctx context.Context) error {
 	ticks := time.NewTicker(drainPollEvery)
 	ticks.Stop()
 	defer ticks.Stop()
-	repeat := pace.New(a.started, time.Second)
-	defer repeat.Stop()
 	var holding map[forestall.GroupID]bool
 	var sessions int64
 	for {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-repeat.C:
-			repeat.Rearm()
-			a.failed.assign(a.router, a.assignments.Current().Message().GetAvoided())
 		case <-ticks.C:
 			if open := openSessions(a.router.statusOf(holding)); open != sessions {
 				sessions = open

@@ -1,11 +1,13 @@
 package agent
 
 import (
+	"context"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/internal/pace"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/routing"
 )
@@ -40,7 +42,6 @@ func (f *failedEndpoints) acknowledge(routers Routers, ids []string) {
 	}
 }
 
-// assign must be repeated within routing.FailedFor.
 func (f *failedEndpoints) assign(routers Routers, avoided []*forestallpb.AvoidedEndpoint) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -51,6 +52,29 @@ func (f *failedEndpoints) assign(routers Routers, avoided []*forestallpb.Avoided
 	for _, e := range avoided {
 		f.assigned = append(f.assigned, forestall.ResourceID(e.GetResource()))
 	}
+	f.updateBuiltIn(routers)
+}
+
+// repeat keeps the assignment's list from expiring, even while a route update is slow.
+func (f *failedEndpoints) repeat(ctx context.Context, routers Routers, origin time.Time) {
+	ticks := pace.New(origin, time.Second)
+	defer ticks.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-ticks.C:
+			ticks.Rearm()
+		}
+		f.mu.Lock()
+		if len(f.assigned) > 0 {
+			f.updateBuiltIn(routers)
+		}
+		f.mu.Unlock()
+	}
+}
+
+func (f *failedEndpoints) updateBuiltIn(routers Routers) {
 	for _, r := range routers {
 		if _, builtIn := r.(routing.OnDemandSink); builtIn {
 			Routers{r}.SetFailed(f.all())
