@@ -24,7 +24,7 @@ func (s *Store) Connected(id forestall.NodeID, connected bool, at time.Time) {
 		n.connected, n.since = connected, at
 	}
 	if n.ended = at; connected {
-		n.ended = time.Time{}
+		n.ended, n.lost = time.Time{}, n.reported
 	}
 }
 
@@ -48,8 +48,9 @@ type NodeInfo struct {
 	Connected  bool      // the agent's stream is open and delivering reports
 	Since      time.Time // when Alive or Connected last changed
 	LastReport time.Time
-	FenceAgent string // fence agent that can power off the node
-	FenceError string // why the fence device failed its last use
+	Lost       time.Time // the last report before the agent reconnected; zero if there was none
+	FenceAgent string    // fence agent that can power off the node
+	FenceError string    // why the fence device failed its last use
 	Watchdog   Watchdog
 }
 
@@ -62,7 +63,7 @@ func (s *Store) Node(id forestall.NodeID, now time.Time) (NodeInfo, bool) {
 		return NodeInfo{}, false
 	}
 	connected, since := n.reporting(now)
-	return NodeInfo{Alive: n.alive, Connected: connected, Since: since, LastReport: n.reported, FenceAgent: n.fenceAgent, FenceError: n.fenceError, Watchdog: n.watchdog}, true
+	return NodeInfo{Alive: n.alive, Connected: connected, Since: since, LastReport: n.reported, Lost: n.lost, FenceAgent: n.fenceAgent, FenceError: n.fenceError, Watchdog: n.watchdog}, true
 }
 
 // reporting reports whether the node's stream is open and delivering reports, and since when

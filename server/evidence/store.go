@@ -92,6 +92,7 @@ type node struct {
 	alive, connected       bool
 	silentInView           bool // Store.nodeView shows it as connected but not reporting
 	since, reported        time.Time
+	lost                   time.Time // its last report before the current stream
 	ended                  time.Time // when its last stream ended; zero while one is open
 	refusal                Refusal
 	shutdown               shutdown

@@ -1,6 +1,7 @@
 package operation
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -14,6 +15,8 @@ const (
 	// reconnectSpread is how much later than the destination a host may reconnect after a network
 	// outage that affected both. A spanning tree can block a port for 50 s.
 	reconnectSpread = time.Minute
+	// lossSpread is how much later than the destination a host may be lost in the same outage.
+	lossSpread = 15 * time.Second
 	// findLeaderWithin is how long agents take to connect to a new leader.
 	findLeaderWithin = 5 * time.Second
 )
@@ -62,6 +65,8 @@ func (r run) avoidPowerOff() *Step {
 // sharedOutage reports whether the destination was recently disconnected at the same time as the
 // source, other than by a leader change.
 func (r run) sharedOutage() bool {
-	back := r.v.Contact[r.op.Node].Connected
-	return back.After(r.v.Contact[r.src.Node].LastReport) && back.Sub(r.v.Since) > findLeaderWithin && r.now.Sub(back) < reconnectSpread
+	dst, lost := r.v.Contact[r.op.Node], r.v.Contact[r.src.Node].LastReport
+	// A destination that had not reported to this leader was lost before its election.
+	back, together := dst.Connected, lost.Sub(cmp.Or(dst.Lost, r.v.Since)) < lossSpread
+	return together && back.After(lost) && back.Sub(r.v.Since) > findLeaderWithin && r.now.Sub(back) < reconnectSpread
 }

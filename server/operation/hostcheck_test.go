@@ -26,11 +26,29 @@ func TestHostGetsTimeToReconnectAfterSharedNetworkOutage(t *testing.T) {
 		now := h.now.Add(c.now)
 		step := Next(h.s, id, View{
 			Since: h.now.Add(c.elected), Connected: map[forestall.NodeID]bool{"w1": true},
-			Contact: map[forestall.NodeID]Contact{"w1": {Connected: h.now.Add(c.reconnected)}, "e1": {LastReport: h.now.Add(-10 * time.Second)}},
+			Contact: map[forestall.NodeID]Contact{"w1": {Connected: h.now.Add(c.reconnected), Lost: h.now.Add(-10 * time.Second)}, "e1": {LastReport: h.now.Add(-10 * time.Second)}},
 			Tasks:   map[forestall.TaskID]forestall.TaskResult{hostCheckOf(op, now): {Done: true, OK: true}},
 		}, now)
 		if (step.PowerOff != "") != c.powerOff {
 			t.Errorf("%s: got step %+v", name, step)
+		}
+	}
+}
+
+func TestEarlierLossOfTheDestinationIsNotASharedOutage(t *testing.T) {
+	h := newHypervisors(t, "vm")
+	id := h.failOver()
+	h.must(fsm.AdvanceOperation{ID: id, From: "fence", To: "check"}, fsm.AdvanceOperation{ID: id, From: "check", To: "fence-2"})
+	op, _ := h.s.Operation(id)
+	lost, now := h.now.Add(-10*time.Second), h.now.Add(20*time.Second)
+	for earlier, powerOff := range map[time.Duration]bool{-5 * time.Second: false, 10 * time.Second: false, time.Minute: true} {
+		step := Next(h.s, id, View{
+			Since: h.now.Add(-time.Hour), Connected: map[forestall.NodeID]bool{"w1": true},
+			Contact: map[forestall.NodeID]Contact{"w1": {Connected: h.now, Lost: lost.Add(-earlier)}, "e1": {LastReport: lost}},
+			Tasks:   map[forestall.TaskID]forestall.TaskResult{hostCheckOf(op, now): {Done: true, OK: true}},
+		}, now)
+		if (step.PowerOff != "") != powerOff {
+			t.Errorf("destination lost %s before the source: got step %+v", earlier, step)
 		}
 	}
 }
@@ -54,7 +72,7 @@ func TestHostThatIsPoweredOffGetsNoTimeToReconnect(t *testing.T) {
 	h.must(fsm.AdvanceOperation{ID: id, From: "fence", To: "check"}, fsm.AdvanceOperation{ID: id, From: "check", To: "fence-2"})
 	step := Next(h.s, id, View{
 		Since: h.now.Add(-time.Hour), Connected: map[forestall.NodeID]bool{"w1": true},
-		Contact: map[forestall.NodeID]Contact{"w1": {Connected: h.now}, "e1": {LastReport: h.now.Add(-time.Second), PoweredOff: true}},
+		Contact: map[forestall.NodeID]Contact{"w1": {Connected: h.now, Lost: h.now.Add(-time.Second)}, "e1": {LastReport: h.now.Add(-time.Second), PoweredOff: true}},
 	}, h.now.Add(10*time.Second))
 	if step.PowerOff == "" {
 		t.Errorf("the fence device was not asked to confirm: %+v", step)

@@ -70,7 +70,8 @@ type View struct {
 type Contact struct {
 	Connected  time.Time // when it connected; zero if it is not reporting
 	LastReport time.Time
-	PoweredOff bool // a fence device has switched the host off since its last report
+	Lost       time.Time // the last report before it reconnected; zero if this leader had none
+	PoweredOff bool      // a fence device has switched the host off since its last report
 }
 
 // Observation is the latest observation of a resource, mostly as reported by its own agent.

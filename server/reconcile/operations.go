@@ -166,7 +166,7 @@ const unusedAfter = 15 * time.Second
 
 func (l *Loop) contact(id forestall.NodeID) operation.Contact {
 	n, _ := l.cfg.Seen.Node(id, l.clock)
-	c := operation.Contact{LastReport: n.LastReport, PoweredOff: l.cfg.PoweredOff != nil && l.cfg.PoweredOff(id)}
+	c := operation.Contact{LastReport: n.LastReport, Lost: n.Lost, PoweredOff: l.cfg.PoweredOff != nil && l.cfg.PoweredOff(id)}
 	if n.Connected {
 		c.Connected = n.Since
 	}
