@@ -270,7 +270,7 @@ func (t *tx) checkLeaseExpired(m *pendingTransition) error {
 		return refusef("guard proof: the expired lease is for epoch %d, but %s is at epoch %d", l.Epoch, m.before.Group, m.group.Epoch)
 	case l.Idle <= forestall.LeaseExpiryWait(ttl):
 		return refusef("guard proof: the lease of %s may have been renewed %s ago, and lasts %s", m.Resource, l.Idle, forestall.LeaseExpiryWait(ttl))
-	case m.before.Fenceable == "" && !(t.Has(Availability) && m.before.Role == forestall.RoleStandby): // a standby that never obtained the lease
+	case m.before.Fenceable == "" && !(t.Has(Availability) && m.before.Role == forestall.RoleStandby): // the leader checks a standby whose promotion did not finish
 		return refusef("guard proof: nothing other than its agent is known to stop %s when its lease expires", m.Resource)
 	}
 	return t.CheckStopsWithoutGrants(m.before, m.Lease.Withheld)
@@ -502,7 +502,9 @@ func (t *tx) applyTransition(row *rule, m *pendingTransition) {
 		if t.now.Sub(m.before.HealthSince) >= p.CoolDown.D() { // health was stable for a full cool-down
 			r.Flaps, r.Restarts = 0, 0
 		}
-		if row.trigger == TriggerClear || m.before.Health == forestall.HealthFailed && row.trigger == TriggerRecover {
+		// A failed resource that recovers through Degraded flaps once, when it is healthy again.
+		recovered := row.trigger == TriggerClear || m.before.Health == forestall.HealthFailed && row.trigger == TriggerRecover
+		if recovered && (r.Health == forestall.Healthy || !t.Has(ConcurrentRecovery)) {
 			r.Flaps++
 		}
 		r.HealthSince, r.Stopped = t.now, false

@@ -328,3 +328,18 @@ func TestFlapCountResetsAfterStableCoolDown(t *testing.T) {
 		t.Fatalf("after a full cool-down without changes: %+v", x)
 	}
 }
+
+func TestRecoveryThroughDegradedIsOneFlap(t *testing.T) {
+	for version, want := range map[FeatureVersion]int{Availability: 2, Newest: 1} {
+		r := newReplica(t)
+		r.worldAt(version)
+		r.setSpec(spec("shop", forestall.Multi))
+		r.active("shop", "shop-1", "e1")
+		r.must(Transition{Resource: "shop-1", Trigger: TriggerFail, Hard: true})
+		r.must(Transition{Resource: "shop-1", Trigger: TriggerRecover, Health: forestall.HealthDegraded})
+		r.must(Transition{Resource: "shop-1", Trigger: TriggerClear})
+		if got := r.resource("shop-1").Flaps; got != want {
+			t.Errorf("feature version %d: %d flaps, want %d", version, got, want)
+		}
+	}
+}
