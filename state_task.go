@@ -61,7 +61,7 @@ type Task struct {
 	// MinPosition must have been replayed before an activation (safety rule 3).
 	MinPosition Position `json:"min_position,omitzero"`
 	// Sync is the synchronous standby set for a writer (VerbSynchronize), or for a standby
-	// to use once promoted (VerbProvision). Nil leaves it unchanged.
+	// to use once promoted (VerbProvision, and VerbActivate if it has none). Nil leaves it unchanged.
 	Sync *SyncSet `json:"sync,omitempty"`
 	// Glass is the ID of the break-glass promotion that this task resolves.
 	Glass   string   `json:"glass,omitempty"`

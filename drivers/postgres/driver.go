@@ -131,6 +131,9 @@ func (d *Driver) Activate(ctx context.Context, ref drivers.Ref) (drivers.Result,
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("activate", err)
 	}
+	if err := d.presetSyncSet(ctx, ref, &r); err != nil {
+		return drivers.Result{}, ref.Wrap("activate", err)
+	}
 	res, err := d.makePrimary(ctx, ref, r)
 	return res, ref.Wrap("activate", err)
 }

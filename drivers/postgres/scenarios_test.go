@@ -173,6 +173,9 @@ func TestCrashDuringPromotionBlocksExternalStart(t *testing.T) {
 	if !missing() {
 		t.Fatal("standby.signal exists, so the crash missed the promotion")
 	}
+	if _, err := b.Driver.Reload(t.Context(), ref); err != nil { // as an agent does after a reboot
+		t.Fatal(err)
+	}
 	if output, err := startWithPgCtl(t, ref); err == nil || !strings.Contains(output, "only-the-agent-may-start-this") {
 		t.Fatalf("the start was not blocked: %v %s", err, output)
 	}

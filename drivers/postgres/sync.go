@@ -124,6 +124,28 @@ func (d *Driver) Synchronize(ctx context.Context, ref drivers.Ref, want forestal
 	return res, ref.Wrap("set the synchronous standbys of", err)
 }
 
+// presetWithin limits how long a promotion waits for a standby to confirm ref.Sync.
+const presetWithin = 3 * time.Second
+
+// presetSyncSet applies ref.Sync to a standby that has no synchronous standby set, so that it waits
+// from its first commit. A standby that is recovering or checkpointing loads the set without confirming it.
+func (d *Driver) presetSyncSet(ctx context.Context, ref drivers.Ref, r *record) error {
+	if ref.Sync == nil || ref.Sync.K == 0 || r.Sync.K > 0 || r.Writer {
+		return nil
+	}
+	want, err := normalizeSyncSet(ref, *ref.Sync)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, presetWithin)
+	defer cancel()
+	if _, err = d.applySyncSet(ctx, ref, dirOf(ref), r, want); err != nil && r.Sync.K > 0 {
+		d.cfg.Log.Warn("the synchronous standby set was not confirmed before the promotion", "group", ref.Group, "resource", ref.Resource, "err", err)
+		return nil
+	}
+	return err
+}
+
 func (d *Driver) applySyncSet(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, want forestall.SyncSet) (string, error) {
 	a, err := accountOf(ref.Spec.Postgres)
 	if err != nil {

@@ -301,3 +301,25 @@ func TestSynchronizeOnStandbyIgnoresCascadingSenders(t *testing.T) {
 		t.Errorf("commits wait for %v, want %v", got, want)
 	}
 }
+
+// The standby was provisioned before the group became synchronous.
+func TestPromotedStandbyWaitsFromItsFirstCommit(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	one, two := b.pair(t)
+	crash(t, one)
+	two.Epoch, two.Source, two.Sync = 2, "", &forestall.SyncSet{K: 1, Members: []forestall.ResourceID{one.Resource}}
+	b.Do(t, (*Driver).Activate, two)
+	if diff := cmp.Diff(two.Sync, b.Observe(t, two).Data.Waits); diff != "" {
+		t.Fatal(diff)
+	}
+	done := make(chan error, 1)
+	go func() {
+		_, err := sql(t, two, "CREATE TABLE unconfirmed ()")
+		done <- err
+	}()
+	awaitSQL(t, two, "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'", "1")
+	if crash(t, two); <-done == nil {
+		t.Error("a commit was acknowledged without a standby")
+	}
+}

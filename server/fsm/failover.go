@@ -135,6 +135,22 @@ func Promoted(source, r forestall.Resource) bool {
 	return source.Phase == forestall.Quarantine && r.Phase == forestall.Quarantine && r.Epoch > source.Epoch
 }
 
+// StartsReadOnly reports whether the databases of a group cannot write after a start outside
+// Forestall, even if a promotion was interrupted (docs/adr/0030 and 0072). Lease expiry then fences
+// a standby at any stage of its promotion.
+func StartsReadOnly(s forestall.GroupSpec) bool {
+	can := s.Capabilities()
+	return can.HoldsData && can.Fenceable && !can.FixedMembers
+}
+
+// CommitsUnreported reports whether resource id can acknowledge writes of direct clients before its
+// promotion is reported. A synchronous standby cannot, because nothing replicates from it yet.
+// The former primary source can, because it has kept its standbys.
+func CommitsUnreported(s forestall.GroupSpec, source, id forestall.ResourceID) bool {
+	can := s.Capabilities()
+	return can.HoldsData && (can.Sync.Standbys == 0 || id == source)
+}
+
 // checkLastResort guards the promotion of a resource that is not a ready standby.
 func checkLastResort(t *tx, m *pendingTransition) error {
 	source, _ := t.Resource(m.operation.Source)

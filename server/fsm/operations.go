@@ -376,6 +376,9 @@ func (t *tx) advanceOperation(c AdvanceOperation) error {
 			return fmt.Errorf("escalate %s: %w", o.ID, err)
 		}
 		kind, severity, detail = EventOperationEscalated, critical, ", escalated to a failover because the source failed"
+		if o.NoReturn && t.Has(ConcurrentRecovery) {
+			detail = ", escalated to a failover because the destination was lost"
+		}
 	}
 	t.putOperation(o)
 	if c.Escalate {
@@ -438,13 +441,14 @@ func mayReleaseClaim(o forestall.Operation, r forestall.Resource) bool {
 		(r.Phase == forestall.Steady || r.Phase == forestall.Quarantine) && !r.IsActive()
 }
 
-// escalate turns a planned move whose source has failed into a failover. An operation that was
-// rolling back runs forward again.
+// escalate turns a planned move into a failover, because its source has failed or its destination
+// was lost after the point of no return. An operation that was rolling back runs forward again.
 func (t *tx) escalate(o *forestall.Operation) error {
 	r, ok := t.Resource(o.Source)
 	switch {
 	case !slices.Contains(plannedMoveKinds, o.Kind) && !(o.Kind == forestall.Failover && o.State == forestall.Undoing):
 		return refusef("guard operation: a %s cannot be escalated to a failover", o.Kind)
+	case o.NoReturn && t.Has(ConcurrentRecovery):
 	case !ok || r.Health != forestall.HealthFailed:
 		return refusef("guard source: %s has not failed", o.Source)
 	}

@@ -146,28 +146,6 @@ func TestStateMachineRefusesUncheckedPromotionWithoutConsent(t *testing.T) {
 	}
 }
 
-func TestDestinationLostDuringPromotion(t *testing.T) {
-	for name, leased := range map[string]bool{"before its lease": false, "after its lease": true} {
-		t.Run(name, func(t *testing.T) {
-			w := synchronous(t)
-			w.v.LeaseEpoch = w.group().Epoch
-			w.move(forestall.Switchover, "alice")
-			w.reach("activate")
-			w.powerOff("shop-2")
-			if leased {
-				w.v.LeaseEpoch = w.group().Epoch
-				for _, node := range []forestall.NodeID{"w2", "w1"} {
-					if w.runUntilIdle(time.Minute); w.primary() != "" || !strings.Contains(Next(w.s, w.newest().ID, w.v, w.now).Waiting, "--powered-off w1") {
-						t.Fatalf("it did not wait for the fencing of shop-2:\n%s", w.out.String())
-					}
-					w.failOver(forestall.ManualFailover{PoweredOff: node})
-				}
-			}
-			w.wantPrimary("shop-1", 20*time.Second)
-		})
-	}
-}
-
 func TestFailoverWithPoweredOffFlagStillWaitsForLeaseExpiry(t *testing.T) {
 	w := synchronous(t)
 	w.agents["e1"].silent = true // the operator is mistaken: the primary still writes

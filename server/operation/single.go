@@ -241,7 +241,7 @@ func (r run) awaitFenceProof(res forestall.Resource, with func(fsm.Transition) S
 		return with(quarantine)
 	case missing == "":
 		quarantine.Proof, quarantine.Lease = fsm.ProofLease, over
-		quarantine.Reason = fmt.Sprintf("its lease for epoch %d was not renewed for %s, and %s", over.Epoch, over.Idle.Round(time.Millisecond), cmp.Or(res.Fenceable, "it never began its promotion"))
+		quarantine.Reason = fmt.Sprintf("its lease for epoch %d was not renewed for %s, and %s", over.Epoch, over.Idle.Round(time.Millisecond), r.stoppedBy(res))
 		return with(quarantine)
 	case done && r.v.Connected[res.Node] && r.since() >= r.backoff(string(forestall.VerbFence)): // the agent is connected, so retry
 		return do(r.nextAttempt("fencing not confirmed: %s", cmp.Or(failure, "some of its processes may still be running")))
@@ -265,7 +265,7 @@ func (r run) leaseExpiry(res forestall.Resource) (over fsm.LeaseOver, missing st
 	by := r.grantsStoppedBy(res)
 	mayContinue := r.s.CheckStopsWithoutGrants(res, by)
 	switch {
-	case res.Fenceable == "" && !r.neverLeased(res):
+	case r.stoppedBy(res) == "":
 		return over, fmt.Sprintf("lease expiry does not prove that it has stopped (%s); %s",
 			cmp.Or(r.v.Seen[res.ID].Unfenceable, "its agent has not confirmed that it can be fenced"), r.fenceHint(res))
 	case r.v.LeaseIdle <= expiry:
@@ -288,7 +288,7 @@ func Fenceable(s fsm.State, g forestall.GroupID, seen map[forestall.ResourceID]O
 		if !s.HoldsLease(res) || now.Sub(at.At) > freshFor || !known {
 			continue
 		}
-		by := "the guardian on " + string(res.Node) + " stops it when the lease expires"
+		by := stoppedByGuardian(res)
 		if at.Unfenceable != "" {
 			by = ""
 		}
@@ -445,9 +445,7 @@ func (r run) completePromotion(verb string) Step {
 	case string(forestall.VerbFence):
 		for _, m := range r.s.ResourcesOf(r.op.Group) {
 			if m.Phase == forestall.Fencing {
-				return r.awaitFenceProof(m, func(quarantine fsm.Transition) Step {
-					return do(quarantine, r.newStep("choose", "%s: %s", m.ID, quarantine.Reason))
-				})
+				return r.fenceSuccessor(m)
 			}
 		}
 		return do(r.newStep("choose", "the primary is already fenced"))
@@ -464,6 +462,9 @@ func (r run) awaitPromotion() Step {
 	if r.op.Kind == forestall.Failover && r.spec.Capabilities().Synchronous && r.dst.ID != r.src.ID && r.acknowledgedFence() {
 		t.Source = r.src.Address // the standby first fetches the log that it has not received
 	}
+	if r.dst.ID != r.src.ID && r.dst.ID != r.g.Sync.Writer {
+		t.Sync = r.initialSyncSet() // the group may have been asynchronous when the standby was provisioned
+	}
 	if !fsm.AcceptsLoss(r.op) && t.MinPosition.Less(r.op.Final) {
 		t.MinPosition = r.op.Final
 	}
@@ -478,7 +479,7 @@ func (r run) awaitPromotion() Step {
 	case failure != "" && (!r.v.Seen[r.dst.ID].Glass.IsZero() || r.isLastCandidate() && r.attempts() < attemptsBeforeFence):
 		return r.retryWithBackoff("activate", failure)
 	case failure != "":
-		return do(r.transition(r.dst.ID, fsm.TriggerAbort, "activation failed: %s", failure), r.newStepFor(forestall.VerbFence, r.dst, "activation of %s failed: %s", r.dst.ID, failure))
+		return r.abandonPromotion(failure)
 	case !done:
 		return r.inFlight(t, res)
 	}
@@ -551,12 +552,17 @@ func (r run) choose() Step {
 		return wait("%s", short) // wait for the standbys to report their positions
 	}
 	if back {
-		again := r.transition(r.src.ID, fsm.TriggerRejoin, "restarting as the primary on its own data")
-		again.Role, again.Health, again.Phase, again.Position, again.Epoch = forestall.RoleStandby, forestall.Unknown, forestall.Activating, r.op.Final, r.g.NextEpoch()
-		next := r.newStepFor(forestall.VerbActivate, r.src, "falling back to the former primary: epoch %d granted to %s", r.g.NextEpoch(), r.src.ID)
-		return do(r.nextEpoch(fsm.ProofGone, forestall.Position{}), again, next)
+		return do(r.fallBack()...)
 	}
 	return r.awaitReplacement(nil, why)
+}
+
+// fallBack returns the commands that begin to restart the fenced former primary as the writer.
+func (r run) fallBack() []fsm.Command {
+	again := r.transition(r.src.ID, fsm.TriggerRejoin, "restarting as the primary on its own data")
+	again.Role, again.Health, again.Phase, again.Position, again.Epoch = forestall.RoleStandby, forestall.Unknown, forestall.Activating, r.op.Final, r.g.NextEpoch()
+	next := r.newStepFor(forestall.VerbActivate, r.src, "falling back to the former primary: epoch %d granted to %s", r.g.NextEpoch(), r.src.ID)
+	return []fsm.Command{r.nextEpoch(fsm.ProofGone, forestall.Position{}), again, next}
 }
 
 // regrant rolls back a stop by reactivating the same writer in the next epoch. Each attempt

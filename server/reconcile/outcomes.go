@@ -45,7 +45,7 @@ func (l *Loop) outcomes(s fsm.State, now time.Time) (all []fsm.Command) {
 		out, known := l.outcome(s, p, now)
 		switch _, intended := l.censorIntended(op.Source, op.CreatedAt); {
 		case intended:
-		case op.Escalated:
+		case op.Escalated && !op.Final.Known(): // a source with a final position stopped cleanly
 			out, known = forestall.Outcome{Label: forestall.Verified, Reason: fmt.Sprintf("%s failed during the switchover", op.Source)}, true
 		case out.Label == forestall.Verified && op.Kind == forestall.Switchover && op.State == forestall.Succeeded:
 			out.LeadTime = forestall.Duration(out.At.Sub(op.EndedAt))

@@ -98,6 +98,8 @@ func lossless(k *situation, p proposal) forestall.Guard {
 		return result(true, "not applicable")
 	case k.followsExternal() && op == nil:
 		return result(true, "its agent first checks that it has all writes of the external primary")
+	case op != nil && op.Destination != m.Resource.ID && k.mayHaveCommitted(op):
+		return result(false, "%s may have acknowledged writes during its promotion", op.Destination)
 	case op != nil && m.Resource.ID == op.Source:
 		return result(true, "%s is the former primary and has all acknowledged writes", op.Source)
 	case op != nil && m.Resource.ID == op.Destination && m.Phase != forestall.Steady:
@@ -120,6 +122,14 @@ func lossless(k *situation, p proposal) forestall.Guard {
 		}
 	}
 	return result(n >= held.Quorum(), "every acknowledged write is on %s; %d running, %d needed", held, n, held.Quorum())
+}
+
+// mayHaveCommitted reports whether the destination of the interrupted move op may have
+// acknowledged writes that no other member has.
+func (k *situation) mayHaveCommitted(op *RunningOperation) bool {
+	return fsm.CommitsUnreported(k.in.Spec, op.Source, op.Destination) && slices.ContainsFunc(k.in.Members, func(m Member) bool {
+		return m.ID == op.Destination && (m.Phase == forestall.Activating || m.Phase == forestall.Fencing)
+	})
 }
 
 // fenceable checks that a manual failover can prove that the primary has stopped.
@@ -153,7 +163,7 @@ func fenceable(k *situation, p proposal) forestall.Guard {
 		return guard(name, true, fmt.Sprintf("the agent on %s stops %s", m.Node, m.Resource.ID), limit, "")
 	case m.Node == off:
 		return guard(name, true, fmt.Sprintf("%s confirmed that %s is powered off", k.in.Asked.By, off), limit, "")
-	case m.Fenceable != "" && k.pol.OnControlLoss != forestall.KeepWriting:
+	case m.Fenceable != "" && k.pol.OnControlLoss != forestall.KeepWriting, m.Role == forestall.RoleStandby && fsm.StartsReadOnly(k.in.Spec):
 		return guard(name, true, fmt.Sprintf("%s stops when its lease expires", m.Resource.ID), limit, "")
 	case k.powerFence(m) != "":
 		return guard(name, true, k.powerFence(m), limit, "")

@@ -26,6 +26,12 @@ func TestManualFailoverGuards(t *testing.T) {
 	async := func(in *Snapshot) { in.Spec.Postgres.Sync = 0 }
 	former := func(in *Snapshot) { in.Members[1].Role, in.Members[1].Phase = forestall.RoleNone, forestall.Quarantine }
 	unfenceable := func(in *Snapshot) { in.Members[0].Fenceable, in.Places[0].Nodes[0].Connected = "", false }
+	lost := func(in *Snapshot) {
+		in.Status.Operation = &RunningOperation{ID: "op", Kind: forestall.Switchover, State: forestall.Running, NoReturn: true, CleanStop: true, Source: "shop-1", Destination: "shop-2"}
+		in.Members[0].Role, in.Members[0].Phase = forestall.RoleNone, forestall.Quarantine
+		in.Members[1].Phase, in.Places[1].Nodes[0].Connected = forestall.Fencing, false
+	}
+	asyncLost := func(in *Snapshot) { async(in); lost(in) }
 	for name, c := range map[string]struct {
 		change func(*Snapshot)
 		asked  Request
@@ -43,6 +49,10 @@ func TestManualFailoverGuards(t *testing.T) {
 		"powered off but reporting": {nothing, Request{PoweredOff: "east-1"}, "writer-policy"},
 		"unknown node":              {nothing, Request{PoweredOff: "moon"}, "writer-policy"},
 		"to the primary":            {nothing, Request{Destination: "shop-1"}, "destination"},
+		"lost successor":            {lost, Request{}, ""},
+		"lost async successor":      {asyncLost, Request{}, "acknowledged-writes"},
+		"lost successor, accepted":  {asyncLost, Request{AcceptDataLoss: true}, ""},
+		"to the lost successor":     {asyncLost, Request{Destination: "shop-2"}, "destination-capacity"},
 		"stuck switchover": {func(in *Snapshot) {
 			in.Status.Operation = &RunningOperation{ID: "op", Kind: forestall.Switchover, State: forestall.Undoing}
 			in.Members[0].Claim, in.Members[1].Claim = "op", "op"
