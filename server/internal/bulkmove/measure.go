@@ -206,7 +206,7 @@ func dataLoss(spec forestall.GroupSpec, op forestall.Operation) string {
 		return LossNone
 	case !can.HoldsData && spec.Kind == forestall.Database: // the data is replicated outside Forestall
 		return LossUnknown
-	case !can.HoldsData, !fsm.AcceptsLoss(op) && (op.Final.Known() || can.Sync.Standbys > 0):
+	case !can.HoldsData, !fsm.AcceptsLoss(op) && (op.Final.Known() && !op.Escalated || can.Sync.Standbys > 0):
 		return LossNone
 	}
 	return LossUnknown

@@ -272,10 +272,10 @@ func (p *planner) destination(op forestall.Operation) forestall.EnvironmentID {
 	return cmp.Or(r.Environment, op.Environment)
 }
 
-// stuck reports whether op is a failover that probably needs an operator's decision.
+// stuck reports whether op is a move that probably needs an operator's decision.
 func (p *planner) stuck(op forestall.Operation) bool {
 	undecided := strings.HasPrefix(op.Step, "fence") || strings.HasPrefix(op.Step, "choose")
-	return op.Kind == forestall.Failover && undecided &&
+	return (op.Kind == forestall.Failover || op.NoReturn) && undecided &&
 		p.Now.Sub(later(op.Steps[len(op.Steps)-1].Began, p.View.Since)) > stuckAfter+p.State.Cluster().LeaseTTL
 }
 

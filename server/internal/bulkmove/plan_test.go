@@ -30,3 +30,14 @@ func TestPlanCountsSlotThatRunningOperationWillTake(t *testing.T) {
 		}
 	}
 }
+
+func TestSwitchoverThatWaitsForALostDestinationIsStuck(t *testing.T) {
+	var p planner
+	p.Now = time.Now()
+	for step, want := range map[string]bool{"drain": false, "fence-lost-6": true} {
+		op := forestall.Operation{Kind: forestall.Switchover, NoReturn: want, Step: step, Steps: []forestall.StepRecord{{Name: step, Began: p.Now.Add(-time.Hour)}}}
+		if got := p.stuck(op); got != want {
+			t.Errorf("step %s: got %t, want %t", step, got, want)
+		}
+	}
+}
