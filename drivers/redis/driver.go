@@ -314,6 +314,11 @@ func (d *Driver) promote(ctx context.Context, ref drivers.Ref, p resourceDir, r 
 		if s, err = awaitMinPosition(ctx, ref, *r, c); err != nil {
 			return s, err
 		}
+		if r.Source != "" && ref.MinPosition.Known() && ref.Spec.Capabilities().Volatile {
+			if err := d.saveBeforePromotion(ctx, ref, p, c); err != nil {
+				return s, err
+			}
+		}
 	}
 	if writes && uint64(s.timeline/timelinesPerEpoch) == ref.Epoch && r.Writer {
 		if _, err := c.Do(ctx, "CLIENT", "UNPAUSE"); err != nil { // after an interrupted fence

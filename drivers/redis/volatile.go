@@ -37,6 +37,23 @@ func (d *Driver) saveForRollback(ctx context.Context, ref drivers.Ref, p resourc
 	return last
 }
 
+// saveBeforePromotion saves a snapshot of a memory-only replica at the end of a switchover. If it
+// crashed before the former primary has rejoined, it would otherwise restart with older data and
+// overwrite the snapshot of saveForRollback. A failure does not prevent the promotion.
+func (d *Driver) saveBeforePromotion(ctx context.Context, ref drivers.Ref, p resourceDir, c *resp.Conn) error {
+	const largest = quickSave * 5 / 4 // a replica can need more memory than its primary for the same data
+	text, err := c.Text(ctx, "INFO", "memory")
+	if used, _ := strconv.ParseInt(resp.Info(text)["used_memory"], 10, 64); err != nil || used > largest {
+		return err
+	}
+	saving, cancel := context.WithTimeout(ctx, grace(ctx, ref))
+	defer cancel()
+	if err := persist(saving, ref, p); err != nil {
+		d.cfg.Log.Warn("cannot save the data before the promotion", "group", ref.Group, "resource", ref.Resource, "err", err)
+	}
+	return run(ctx, c, []string{"CLIENT", "UNPAUSE"})
+}
+
 // skipFinalSnapshot keeps a primary with save points from saving at its shutdown, if the data is
 // already on disk or saveForRollback relies on a replica. Clients would wait for that snapshot, and
 // one that outlasts redis.stop_grace would fail the switchover.

@@ -2,6 +2,8 @@ package redis
 
 import (
 	"errors"
+	"os"
+	"path/filepath"
 	"testing"
 
 	"github.com/forestall/forestall"
@@ -74,4 +76,28 @@ func TestSlowSnapshotDoesNotPreventCleanStop(t *testing.T) {
 	if final := b.Do(t, (*Driver).Fence, ref); !final.Position.Known() {
 		t.Errorf("the primary was killed: %s", final.Message)
 	}
+}
+
+func TestMemoryOnlyPrimaryKeepsItsDataIfItCrashesAfterASwitchover(t *testing.T) {
+	b := newBench(t)
+	b.Spec.Redis.Settings = map[string]string{"appendonly": "no"}
+	writer, standby, at := b.pair(t)
+	must(t, at.Address, "SET", "k", "v")
+	standby.Epoch, standby.MinPosition = 2, b.Do(t, (*Driver).Fence, writer).Position
+	b.Do(t, (*Driver).Activate, standby)
+	crash(t, standby)
+	standby.Epoch, standby.MinPosition = 3, forestall.Position{}
+	if v := must(t, b.Do(t, (*Driver).Restart, standby).Address, "GET", "k"); v != "v" {
+		t.Errorf("the key is %v", v)
+	}
+}
+
+func TestFailedSnapshotDoesNotPreventASwitchover(t *testing.T) {
+	b := newBench(t)
+	b.Spec.Redis.Settings = map[string]string{"appendonly": "no", "save": "3600 1"}
+	writer, standby, _ := b.pair(t)
+	dump := filepath.Join(dirOf(standby.Dir).Data(), dumpFile)
+	noError(t, errors.Join(os.RemoveAll(dump), os.Mkdir(dump, 0o700)))
+	standby.Epoch, standby.MinPosition = 2, b.Do(t, (*Driver).Fence, writer).Position
+	must(t, b.Do(t, (*Driver).Activate, standby).Address, "SET", "k", "v")
 }
