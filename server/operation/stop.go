@@ -97,6 +97,7 @@ func (r run) stopNext(removed forestall.ResourceID) []fsm.Command {
 	}
 	why := fmt.Sprintf("resources remaining: %d", len(left))
 	if removed != "" {
+		r.g.Route.Endpoints = slices.DeleteFunc(slices.Clone(r.g.Route.Endpoints), func(e forestall.Endpoint) bool { return e.Resource == removed })
 		why = fmt.Sprintf("%s was removed, %s", removed, why)
 	}
 	return r.beginStop(r.nextToStop(left), why)

@@ -221,3 +221,23 @@ func TestGroupReleaseHandlesWriterLastAndRetriesOnFailure(t *testing.T) {
 		t.Error("it was not released when it could be")
 	}
 }
+
+func TestDeletionStopsSeveralActiveInstances(t *testing.T) {
+	for _, failed := range []forestall.ResourceID{"", "shop-1", "shop-3", "shop-4"} {
+		w := serviceWorld(t, true)
+		spec := w.group().Spec
+		spec.Instances = 3
+		w.setSpec(spec)
+		w.place("shop-3", "e1", "east", "shop-1")
+		w.place("shop-4", "e1", "east", "shop-1")
+		if n := len(w.group().Route.Endpoints); n != 3 {
+			t.Fatalf("%d instances are active", n)
+		}
+		if failed != "" {
+			w.must(fsm.Transition{Resource: failed, Trigger: fsm.TriggerFail, Hard: true})
+		}
+		if err := w.delete(forestall.Stop); err != nil || !w.gone(5*time.Minute) || len(w.procs) > 0 {
+			t.Errorf("failed instance %q: %d processes are left, error %v: %s", failed, len(w.procs), err, Next(w.s, "delete-1", w.v, w.now).Waiting)
+		}
+	}
+}
