@@ -253,6 +253,9 @@ func (a *Assigner) updateGroup(s fsm.State, id forestall.GroupID) {
 				slices.Sort(nodes)
 				nodes = slices.Compact(nodes)
 			}
+			if r.Role == forestall.RoleWriter && g.Spec.Capabilities().HoldsData {
+				nodes = withRejoiningNodes(nodes, resources)
+			}
 		}
 		if guest := g.Spec.GuestNode(r); guest != "" && !slices.Contains(nodes, guest) {
 			if n, joined := s.Node(guest); joined && g.Spec.Reaches(n.Environment) {

@@ -72,6 +72,17 @@ func probers(r forestall.Resource, group []forestall.Resource, fallback []forest
 	return out
 }
 
+// withRejoiningNodes adds the nodes of former primaries to those that probe the current one. Their
+// results let the planner wait for the end of a partition, instead of replacing a good copy.
+func withRejoiningNodes(nodes []forestall.NodeID, group []forestall.Resource) []forestall.NodeID {
+	for _, m := range group {
+		if m.Role == forestall.RoleNone && !m.StaleSince.IsZero() && m.Phase != forestall.Retiring && !slices.Contains(nodes, m.Node) {
+			nodes = append(nodes, m.Node)
+		}
+	}
+	return nodes
+}
+
 // candidate is a node that could probe a resource.
 type candidate struct {
 	node forestall.NodeID

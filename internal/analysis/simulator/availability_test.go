@@ -117,3 +117,15 @@ func TestWhatIfReportsTheFailoverOfAPartitionedPrimary(t *testing.T) {
 		t.Errorf("got %+v, %v; want writes to resume after the failover and degrade_after", all, err)
 	}
 }
+
+func TestPartitionDoesNotUseUpTheRejoinsOfAFormerPrimary(t *testing.T) {
+	for hosts := 3; hosts <= 6; hosts++ {
+		s := pair(hosts, Fault{At: time.Minute, For: 3 * time.Minute, Kind: CutFromPeers, Node: onWriter})
+		w := New(Config{Places: s.Places, Specs: s.Specs, Faults: s.Faults})
+		defer w.Close()
+		err, b := w.Run(8*time.Minute), w.groups[0]
+		if former := b.db("pg-1"); err != nil || former == nil || former.source != "pg-2" || len(b.dbs) != 2 {
+			t.Errorf("%d hosts: pg-1 did not rejoin as the only standby: %d copies, operations %v, error %v", hosts, len(b.dbs), w.Stats.Operations, err)
+		}
+	}
+}
