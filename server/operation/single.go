@@ -489,6 +489,9 @@ func (r run) awaitPromotion() Step {
 	end.Moved = r.op.Destination != r.op.Source
 	if !end.Moved && (r.op.Manual == nil || r.steps("activate") > 1) {
 		end.State, end.Error = forestall.FailedOperation, "no standby could be promoted: "+string(r.op.Source)+" is the primary again"
+		if r.op.Escalated && r.op.Final.Known() {
+			end.Error = "the destination was lost during its promotion, with any writes that it had acknowledged: " + string(r.op.Source) + " is the primary again"
+		}
 	}
 	return do(serving, r.route(routing.Only(r.g.Route, r.dst.ID, cmp.Or(res.Address, r.dst.Address)), r.g.Epoch), end)
 }

@@ -99,6 +99,7 @@ func lossless(k *situation, p proposal) forestall.Guard {
 	case k.followsExternal() && op == nil:
 		return result(true, "its agent first checks that it has all writes of the external primary")
 	case op != nil && op.Destination != m.Resource.ID && k.mayHaveCommitted(op):
+		remedy = "wait until its agent completes the promotion, or " + remedy
 		return result(false, "%s may have acknowledged writes during its promotion", op.Destination)
 	case op != nil && m.Resource.ID == op.Source:
 		return result(true, "%s is the former primary and has all acknowledged writes", op.Source)
