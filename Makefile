@@ -267,9 +267,9 @@ jepsen-short: ## Run jepsen for 2 minutes with a subset of the faults (root)
 .PHONY: bin/ahead
 bin/ahead:
 	@mkdir -p $@
-	@sed 's/^\tsec, nsec, mono := runtimeNow()$$/&\n\tsec += 3600/' $$(go env GOROOT)/src/time/time.go > $@/time.go
-	@grep -q 'sec += 3600' $@/time.go
-	@echo "{\"Replace\": {\"$$(go env GOROOT)/src/time/time.go\": \"$@/time.go\"}}" > $@/overlay.json
+	@sed 's/^\tsec, nsec, mono := runtimeNow()$$/&\n\tsec += 3600/' $$(go env GOROOT)/src/time/time.go > $@/time.go.txt
+	@grep -q 'sec += 3600' $@/time.go.txt
+	@echo "{\"Replace\": {\"$$(go env GOROOT)/src/time/time.go\": \"$@/time.go.txt\"}}" > $@/overlay.json
 	go build -overlay $@/overlay.json -o $@/forestall-server ./cmd/server
 	go build -overlay $@/overlay.json -o $@/forestall-agent ./cmd/agent
 
