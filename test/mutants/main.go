@@ -112,7 +112,7 @@ func run(ctx context.Context, o options) error {
 	}
 	quickest := slices.Clone(chosen)
 	slices.SortStableFunc(quickest, func(a, b int) int { return cost(all[a]) - cost(all[b]) })
-	for next := range suites { // run the faster suites on all mutants before the slower ones
+	for next := -1; next < len(suites); next++ { // run the hints and the faster suites on all mutants before the slower ones
 		for _, i := range quickest {
 			m := all[i]
 			if was, err := r.known(m); err != nil || was != nil {

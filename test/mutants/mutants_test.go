@@ -45,6 +45,26 @@ func TestJustificationsNameExistingMutants(t *testing.T) {
 	}
 }
 
+func TestHintsNameExistingMutantsAndTests(t *testing.T) {
+	planted, err := Planted(root)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, h := range hints() {
+		runs := slices.ContainsFunc(planted, func(m Mutant) bool {
+			return m.ID == name && slices.ContainsFunc(relevant(m), func(s suite) bool { return s.pkg == h.suite })
+		})
+		files, _ := filepath.Glob(filepath.Join(root, h.suite, "*_test.go"))
+		exists := slices.ContainsFunc(files, func(file string) bool {
+			text, _ := os.ReadFile(file)
+			return strings.Contains(string(text), "func "+h.test+"(")
+		})
+		if !runs || !exists {
+			t.Errorf("%s: %s has no test %s for this mutant; update hints.txt", name, h.suite, h.test)
+		}
+	}
+}
+
 // guarded is a program whose output shows which of its mutants is enabled.
 const guarded = `package main
 

@@ -252,7 +252,7 @@ var within = map[string][]string{
 	"agent/guardian":                   {"agent/lease", "internal/analysis/simulator", "sim/bubble"},
 	"agent/lease":                      {"sim/bubble"},
 	"scoring/calibrate":                {"server/reconcile", "server/internal/backend"},
-	"scoring/consolidate":              {"server/evidence", "sim/bubble"},
+	"scoring/consolidate":              {"server/evidence", "internal/analysis/playback", "sim/bubble"},
 	"server":                           {"sim/bubble"},
 	"server/consensus":                 {"sim/bubble"},
 	"server/internal/agentlink":        {"sim/bubble"},
@@ -261,7 +261,7 @@ var within = map[string][]string{
 	"server/internal/ownership":        {"sim/bubble"},
 	"server/internal/events":           {"sim/bubble"},
 	"server/internal/federation":       {"sim/bubble"},
-	"server/evidence":                  {"internal/analysis/simulator", "sim/bubble"},
+	"server/evidence":                  {"internal/analysis/playback", "internal/analysis/simulator", "sim/bubble"},
 	"server/fsm":                       {"server/scheduler", "server/operation", "internal/analysis/simulator", "sim/bubble"},
 	"server/lease":                     {"internal/analysis/simulator", "sim/bubble"},
 	"server/operation":                 {"internal/analysis/simulator", "sim/bubble"},
@@ -270,8 +270,11 @@ var within = map[string][]string{
 }
 
 // try runs the mutant's relevant suite at index next with the mutant enabled, unless the
-// result is cached.
+// result is cached. Index -1 stands for the mutant's hint.
 func (r *runner) try(ctx context.Context, m Mutant, number, next int) error {
+	if next < 0 {
+		return r.tryHint(ctx, m, number)
+	}
 	all := relevant(m)
 	if next >= len(all) {
 		return nil
@@ -300,8 +303,16 @@ func (r *runner) try(ctx context.Context, m Mutant, number, next int) error {
 	if err == nil && res.Caught == "" && hint.Caught != "" {
 		res, err = run("")
 	}
+	if err != nil {
+		return err
+	}
 	res.Seconds = took
-	if err == nil && res.Caught != "" {
+	return r.record(ctx, m, s, path, res)
+}
+
+// record caches the result of suite s, whose test binary is at path.
+func (r *runner) record(ctx context.Context, m Mutant, s suite, path string, res Result) (err error) {
+	if res.Caught != "" {
 		err = r.verifyPassesUnmutated(ctx, s, path, res.Caught)
 	}
 	if err == nil {
