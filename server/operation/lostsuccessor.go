@@ -2,6 +2,7 @@ package operation
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/forestall/forestall"
@@ -48,8 +49,12 @@ func (r run) fenceSuccessor(m forestall.Resource) Step {
 // mayHaveOwnWrites reports whether m was lost at a time when it could acknowledge writes that the
 // next candidate would lack.
 func (r run) mayHaveOwnWrites(m forestall.Resource) bool {
-	return r.s.Has(fsm.Availability) && strings.HasPrefix(r.op.Step, string(stepFenceLost)) && r.src.ID != "" &&
-		fsm.CommitsUnreported(r.spec, r.src.ID, m.ID) && !fsm.MustKeepCommits(r.g, r.op) && !r.neverLeased(m)
+	if !r.s.Has(fsm.Availability) || !strings.HasPrefix(r.op.Step, string(stepFenceLost)) || r.src.ID == "" || r.neverLeased(m) {
+		return false
+	}
+	confirms := func(other forestall.Resource) bool { return fsm.MayConfirmFor(other, m.ID) }
+	return fsm.CommitsUnreported(r.spec, r.src.ID, m.ID) && !fsm.MustKeepCommits(r.g, r.op) ||
+		r.spec.Capabilities().Synchronous && slices.ContainsFunc(r.s.ResourcesOf(r.op.Group), confirms)
 }
 
 // acceptsLoss reports whether an operator or the policy allows the operation to lose acknowledged writes.

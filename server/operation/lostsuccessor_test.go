@@ -84,6 +84,23 @@ func TestFormerPrimaryLostDuringFallbackIsAwaited(t *testing.T) {
 	w.wantPrimary("shop-1", time.Minute)
 }
 
+// After a switchover and back, a standby that has not rejoined still replicates from the destination.
+func TestLostSynchronousDestinationIsAwaitedIfAStandbyMayReplicateFromIt(t *testing.T) {
+	w := synchronous(t)
+	w.place("shop-3", "w2", "west", "shop-1")
+	w.move(forestall.Switchover, "alice")
+	w.wantPrimary("shop-2", time.Minute)
+	for _, kind := range []forestall.OperationKind{forestall.PreProvision, forestall.Switchover} {
+		w.runUntilIdle(time.Minute)
+		if err := w.start(kind, "alice", func(op *forestall.Operation) { op.Source, op.Destination = "shop-2", "shop-1" }); err != nil {
+			t.Fatal(err)
+		}
+	}
+	w.reach("activate")
+	w.powerOff("shop-1")
+	w.wantWaitingFor("--accept-data-loss")
+}
+
 func TestLostDestinationWithoutAWriteBlockMustBePoweredOff(t *testing.T) {
 	w := newWorld(t, forestall.Single)
 	spec := w.group().Spec

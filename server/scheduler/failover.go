@@ -128,7 +128,9 @@ func lossless(k *situation, p proposal) forestall.Guard {
 // mayHaveCommitted reports whether the destination of the interrupted move op may have
 // acknowledged writes that no other member has.
 func (k *situation) mayHaveCommitted(op *RunningOperation) bool {
-	return fsm.CommitsUnreported(k.in.Spec, op.Source, op.Destination) && slices.ContainsFunc(k.in.Members, func(m Member) bool {
+	confirms := func(m Member) bool { return fsm.MayConfirmFor(m.Resource, op.Destination) }
+	commits := fsm.CommitsUnreported(k.in.Spec, op.Source, op.Destination) || k.in.Spec.Capabilities().Synchronous && slices.ContainsFunc(k.in.Members, confirms)
+	return commits && slices.ContainsFunc(k.in.Members, func(m Member) bool {
 		return m.ID == op.Destination && (m.Phase == forestall.Activating || m.Phase == forestall.Fencing)
 	})
 }
