@@ -262,3 +262,20 @@ func TestStoppedSynchronousStandbyIsStartedWhenPrimaryIsDown(t *testing.T) {
 		t.Errorf("during maintenance: %+v", tasks)
 	}
 }
+
+// The writer may be running in the new epoch, on leases from its peers.
+func TestUnreportedRestartLeavesTheRouteInTheNewEpoch(t *testing.T) {
+	w := newWorld(t, forestall.Single)
+	w.place("shop-1", "e1", "east", "")
+	w.procs["shop-1"].running, w.procs["shop-1"].writes = false, false
+	w.step()
+	if err := w.start(forestall.Restart, fsm.ActorPlanner, func(op *forestall.Operation) { op.Source = "shop-1" }); err != nil {
+		t.Fatal(err)
+	}
+	w.reach("restart-1")
+	w.agents["e1"].silent = true
+	w.runUntilIdle(time.Minute)
+	if g := w.group(); w.newest().State != forestall.FailedOperation || g.Route.Epoch != g.Epoch {
+		t.Errorf("the restart is %s, and the route has epoch %d of %d", w.newest().State, g.Route.Epoch, g.Epoch)
+	}
+}

@@ -87,8 +87,11 @@ func (r run) queueForRestart(c ...fsm.Command) Step {
 // still recover without another operation.
 func (r run) failRestart(format string, args ...any) Step {
 	s := r.fail(format, args...)
-	if queueing(r.g.Route) {
-		s.Commands = slices.Insert(s.Commands, 0, fsm.Command(r.route(serving(r.g.Route, r.src.ID), r.g.Epoch)))
+	switch route := r.g.Route; {
+	case queueing(route):
+		s.Commands = slices.Insert(s.Commands, 0, fsm.Command(r.route(serving(route, r.src.ID), r.g.Epoch)))
+	case r.single() && len(route.Endpoints) > 0 && route.Epoch != r.g.Epoch: // routers reject a writer of another epoch
+		s.Commands = slices.Insert(s.Commands, 0, fsm.Command(r.route(route, r.g.Epoch)))
 	}
 	return s
 }

@@ -220,3 +220,28 @@ func TestFailoverStartsStoppedStandbysToCompareReplicationPositions(t *testing.T
 		})
 	}
 }
+
+// The restarted writer keeps its lease through its peers, but cannot report that it has started.
+func TestSingleWriterIsServedIfItsHostLosesTheServersDuringARestart(t *testing.T) {
+	for _, delay := range []time.Duration{0, 10 * time.Millisecond, 50 * time.Millisecond, 150 * time.Millisecond} {
+		t.Run(delay.String(), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				g := shop(func(g *groupPlan) {
+					g.WriterPolicy = forestall.Single
+					g.Standbys = []forestall.StandbyRule{{Environment: "west", Tier: forestall.Hot, When: forestall.StandbyWhen{Always: true}}}
+				})
+				c := newAvailabilityCheck(t, layout{environments: []string{"east", "west"}, hostsEach: 2, groups: []groupPlan{g}})
+				c.awaitProtection()
+				writer, epoch := c.watched[0].Writer, c.Group(g.ID).Epoch
+				c.world.Kill(writer.Location, writer.ID)
+				c.watched[0].serves = nil // the next fault comes before the next check
+				for end := time.Now().Add(time.Minute); c.Group(g.ID).Epoch == epoch && time.Now().Before(end); {
+					time.Sleep(time.Millisecond)
+				}
+				time.Sleep(delay)
+				c.hitLocations(faultStep{kind: hostContact}, c.named[writer.Location])
+				c.pass(recoveryBound + 2*time.Second)
+			})
+		})
+	}
+}
