@@ -11,6 +11,13 @@ func (r *resource) discardStopped(m forestall.Resource) {
 	if m.Role == forestall.RoleStandby && m.Tier != forestall.Hot && m.Tier != "" {
 		r.evidence.remove(func(e forestall.Evidence) bool { return isProbeResult(e.Signal) })
 	}
+	// A rejoined standby was probed while it was stopped. If its primary fails now, its probes are
+	// inconclusive, so those failures would remain and block the failover.
+	if m.Role == forestall.RoleStandby && m.Phase == forestall.Steady {
+		r.evidence.remove(func(e forestall.Evidence) bool {
+			return isProbeResult(e.Signal) && e.Value >= 0.5 && measurementStart(e).Before(m.PhaseSince)
+		})
+	}
 	justActivated := r.standby // unlike a timestamp, this needs no common clock
 	r.standby = m.Role == forestall.RoleStandby
 	predatesActivation := justActivated || r.observed.At.Before(m.PhaseSince)

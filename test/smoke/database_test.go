@@ -332,7 +332,7 @@ func logOperations(t *testing.T, c *localcluster.Cluster) {
 		t.Log(err)
 	}
 	for _, o := range all.GetOperations() {
-		t.Logf("%s %s: %s %s", o.GetId(), o.GetState(), o.GetStep(), o.GetError())
+		t.Logf("%s (%s) %s at %s: %s %s", o.GetId(), o.GetReason(), o.GetState(), o.GetEndedAt().AsTime().Format("05.000"), o.GetStep(), o.GetError())
 		for _, s := range o.GetSteps() {
 			t.Logf("  %s %s: %s", s.GetBegan().AsTime().Format("05.000"), s.GetName(), s.GetMessage())
 		}
