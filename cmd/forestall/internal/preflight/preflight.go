@@ -52,7 +52,7 @@ func postgresCommand(env *cli.Env) *cobra.Command {
 	f.BoolVar(&replica, "replica", false, "check the server as a replica to adopt (postgres.adopt_replicas)")
 	f.StringVar(&size, "max-slot-wal", "4GiB", "maximum WAL retained for a disconnected standby (postgres.max_slot_wal)")
 	f.StringVarP(&file, "filename", "f", "", "group spec with postgres.adopt: print the changes that adoption would make on this host (run as root)")
-	f.StringVar(&dir, "dir", "/var/lib/forestall/agent/resources/NAME", "with -f: resource directory to show in the output")
+	f.StringVar(&dir, "dir", "/var/lib/forestall-agent/resources/NAME", "with -f: resource directory to show in the output")
 	f.BoolVar(&sql, "sql", false, "print the SQL that creates the role, and exit")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		if !forestall.PlainRole(role) {
