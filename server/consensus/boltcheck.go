@@ -81,7 +81,7 @@ func walkBolt(b []byte) error {
 		return fmt.Errorf("is truncated: %d pages, but the header expects %d", have, end)
 	}
 	f := &boltFile{data: b, page: page, end: end, seen: map[uint64]bool{}}
-	if err := f.tree(root, 0); err != nil {
+	if err := f.tree(root, wholeBucket(), 0); err != nil {
 		return err
 	}
 	return f.free(free)
@@ -147,32 +147,60 @@ func boltMetaAt(b []byte, i, page uint64) ([]byte, error) {
 	return m, nil
 }
 
+// subtree is what a bucket's B+tree requires of a page and its descendants.
+type subtree struct {
+	from, below []byte // the range of their keys; a nil bound is open
+	leafDepth   *int   // the depth of all leaves of the bucket; -1 until one is found
+}
+
+func wholeBucket() subtree { return subtree{leafDepth: new(-1)} }
+
+func (s subtree) contains(key []byte) bool {
+	return bytes.Compare(key, s.from) >= 0 && (s.below == nil || bytes.Compare(key, s.below) < 0)
+}
+
 // tree validates page id and its descendants.
-func (f *boltFile) tree(id uint64, depth int) error {
-	if id < 2 || id >= f.end || f.seen[id] || depth > boltMaxDepth {
+func (f *boltFile) tree(id uint64, in subtree, depth int) error {
+	if id < 2 || id >= f.end || depth > boltMaxDepth {
 		return fmt.Errorf("invalid reference to page %d", id)
 	}
-	f.seen[id] = true
 	head := f.data[id*f.page:]
 	pages := uint64(binary.NativeEndian.Uint32(head[12:])) + 1
 	if binary.NativeEndian.Uint64(head) != id || pages > f.end-id {
 		return fmt.Errorf("page %d is damaged", id)
 	}
-	if err := f.elements(head[:pages*f.page], depth); err != nil {
+	for used := id; used < id+pages; used++ {
+		if f.seen[used] {
+			return fmt.Errorf("page %d is used twice", used)
+		}
+		f.seen[used] = true
+	}
+	if err := f.elements(head[:pages*f.page], in, depth); err != nil {
 		return fmt.Errorf("page %d: %w", id, err)
 	}
 	return nil
 }
 
 // elements validates page p and the pages that it refers to.
-func (f *boltFile) elements(p []byte, depth int) error {
+func (f *boltFile) elements(p []byte, in subtree, depth int) error {
 	damaged := errors.New("is damaged")
 	flags, count := binary.NativeEndian.Uint16(p[8:]), uint64(binary.NativeEndian.Uint16(p[10:]))
 	next, size := boltHeader+count*boltElement, uint64(len(p)) // expected offset of the next key
 	if flags != flagBranch && flags != flagLeaf || next > size {
 		return damaged
 	}
+	// bbolt zeroes the unused part of a page, so any other byte shows that the count was lost.
+	if count == 0 && len(bytes.TrimLeft(p[boltHeader:], "\x00")) > 0 {
+		return damaged
+	}
+	if flags == flagLeaf {
+		if *in.leafDepth >= 0 && *in.leafDepth != depth {
+			return damaged
+		}
+		*in.leafDepth = depth
+	}
 	var last []byte
+	var lastChild uint64
 	for i := range count {
 		at := boltHeader + i*boltElement
 		e := p[at:][:boltElement]
@@ -189,13 +217,12 @@ func (f *boltFile) elements(p []byte, depth int) error {
 		key := p[next:][:keySize]
 		value := p[next+keySize:][:valueSize]
 		next += keySize + valueSize
-		if i > 0 && bytes.Compare(key, last) <= 0 {
+		if i > 0 && bytes.Compare(key, last) <= 0 || !in.contains(key) {
 			return damaged
 		}
-		last = key
 		switch {
-		case flags == flagBranch:
-			if err := f.tree(child, depth+1); err != nil {
+		case flags == flagBranch && i > 0: // this key ends the range of the previous child
+			if err := f.tree(lastChild, subtree{last, key, in.leafDepth}, depth+1); err != nil {
 				return err
 			}
 		case kind == elementBucket:
@@ -203,6 +230,10 @@ func (f *boltFile) elements(p []byte, depth int) error {
 				return err
 			}
 		}
+		last, lastChild = key, child
+	}
+	if flags == flagBranch {
+		return f.tree(lastChild, subtree{last, in.below, in.leafDepth}, depth+1)
 	}
 	return nil
 }
@@ -213,10 +244,10 @@ func (f *boltFile) bucket(v []byte, depth int) error {
 		return errors.New("is damaged")
 	}
 	if root := binary.NativeEndian.Uint64(v); root != 0 {
-		return f.tree(root, depth)
+		return f.tree(root, wholeBucket(), depth)
 	}
 	if len(v) < 16+boltHeader {
 		return errors.New("is damaged")
 	}
-	return f.elements(v[16:], depth)
+	return f.elements(v[16:], wholeBucket(), depth)
 }
