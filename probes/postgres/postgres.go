@@ -81,7 +81,7 @@ func (p *prober) probe(ctx context.Context, t probes.Target) probes.Result {
 	r := probes.Result{Verdict: probes.Pass, Took: took, Reason: fmt.Sprintf("%s in %v", summary, took.Round(100*time.Microsecond))}
 	if err != nil {
 		r.Verdict, r.Reason = probes.Fail, err.Error()
-		if ctx.Err() != nil {
+		if ctx.Err() != nil || took >= timeout { // on a busy host, statement_timeout can fire before ctx ends
 			r.Reason = fmt.Sprintf("no result within %v: %v", timeout, err)
 		}
 	}
