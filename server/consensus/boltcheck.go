@@ -10,7 +10,7 @@ import (
 	"os"
 )
 
-// bbolt does not validate its file. With a damaged one it may panic, fault on a page outside
+// bbolt barely validates its file. With a damaged one it may panic, fault on a page outside
 // its memory map (which recover cannot catch), or lose data: it accepts either of its two
 // headers, although the older one lacks the newest entries. The file is therefore checked
 // before bbolt opens it. Both headers must be intact, the file must be as long as they

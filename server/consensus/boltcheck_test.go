@@ -43,7 +43,8 @@ func TestWalkBoltRejectsDamagedTreeStructure(t *testing.T) {
 	if err != nil || walkBolt(file) != nil {
 		t.Fatalf("a good file: %v", errors.Join(err, walkBolt(file)))
 	}
-	// Erase the two free pages. A reference to a valid former page is no structural error; verify finds the gap in the log.
+	// Erase the two free pages, because walkBolt cannot tell an intact free page from one in use.
+	// A reference to one is detected only if it leaves a gap in the log (see verify).
 	clear(file[2*page : 4*page])
 	for start := 4 * page; start < len(file); start += page {
 		flags := binary.NativeEndian.Uint16(file[start+8:])
