@@ -218,13 +218,39 @@ func TestVMStartAfterRebootWaitsForAllNodesOnlyIfVMRanUnmonitored(t *testing.T) 
 	}
 }
 
-func TestHostWithRecoveredGuestIsNotPoweredOff(t *testing.T) {
+// newRackWithTwoVMs adds blog to h1. It has local storage, so no other host can run it.
+func newRackWithTwoVMs(t *testing.T) *rack {
 	r := newRack(t, forestall.StorageShared)
 	g, _ := r.s.Group("wiki")
 	blog := g.Spec
 	blog.ID, blog.Libvirt = "blog", &forestall.LibvirtSpec{Storage: forestall.StorageLocal, Adopt: &forestall.LibvirtAdopt{Node: "h1", Domain: "blog"}}
 	r.commit(fsm.PutGroup{Spec: blog})
 	r.run(20)
+	return r
+}
+
+func TestPowerOffWaitsDuringGapInProbeResultsOfAnotherGuest(t *testing.T) {
+	r := newRackWithTwoVMs(t)
+	serving := []forestall.ResourceID{"blog-1"}
+	r.disconnect("h1")
+	r.passing = serving // wiki fails, and its recovery waits to power off h1
+	r.run(200)
+	r.passing = nil // the probe results expire
+	if r.run(8); r.seen.Passing("blog-1", r.now) {
+		t.Fatal("the probe results of blog-1 have not expired")
+	}
+	r.passing = serving
+	if r.run(60); len(r.poweredOff) > 0 {
+		t.Fatalf("powered off %q while blog-1 was serving", r.poweredOff)
+	}
+	r.passing = serving[:0]
+	if r.run(60); !slices.Equal(r.boots, []string{"h2"}) {
+		t.Errorf("after the loss of h1: booted on %q", r.boots)
+	}
+}
+
+func TestHostWithRecoveredGuestIsNotPoweredOff(t *testing.T) {
+	r := newRackWithTwoVMs(t)
 	r.disconnect("h1")
 	r.passing = []forestall.ResourceID{"wiki-1"} // blog reboots
 	r.run(30)

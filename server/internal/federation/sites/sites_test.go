@@ -82,6 +82,17 @@ func TestStaleFederationLogDoesNotFreeReservedGroupName(t *testing.T) {
 	}
 }
 
+func TestNamesStayUnconfirmedWhileFederationLogIsRebuilt(t *testing.T) {
+	names := []forestall.GroupID{"db"}
+	local := member(t, "east", fsm.Federation{Unconfirmed: names})
+	for rebuilding, want := range map[bool][]forestall.GroupID{true: names, false: nil} {
+		log := member(t, "federation", fsm.Federation{Log: true, Rebuilding: rebuilding})
+		if got := Confirm(local, log, names).Unconfirmed; !slices.Equal(got, want) {
+			t.Errorf("rebuilding %t: unconfirmed names are %q, want %q", rebuilding, got, want)
+		}
+	}
+}
+
 func TestPublishSharesOnlyGrantedEnvironments(t *testing.T) {
 	log := member(t, "federation", fsm.Federation{Log: true})
 	for conflicts, name := range []string{"east", "west"} {
