@@ -100,6 +100,8 @@ type Server struct {
 	state  atomic.Pointer[fsm.State] // the latest applied state; nil if none since the start
 	term   atomic.Uint64             // the term in which it is the leader; 0 if it is not
 	shared atomic.Pointer[fsm.State] // like state, for the federation log
+	// crashed is set before Crash closes the listener, which can end server.Run before it is cancelled.
+	crashed atomic.Bool
 
 	mu     sync.Mutex // guards the fields below
 	cancel context.CancelFunc
@@ -257,6 +259,7 @@ func (s *Server) Start() {
 		s.c.cfg.Server(&s.cfg)
 	}
 	s.state.Store(nil)
+	s.crashed.Store(false)
 	host, disk := s.host, s.disk
 	parts := server.Parts{
 		Dial:   host.DialContext,
@@ -286,7 +289,7 @@ func (s *Server) Start() {
 	s.mu.Unlock()
 	go func() {
 		err := server.Run(ctx, s.cfg, s.c.log.logger(string(s.ID), s.onLog), parts)
-		if ctx.Err() == nil {
+		if ctx.Err() == nil && !s.crashed.Load() {
 			s.c.Fault("server %s exited unexpectedly: %v", s.ID, err)
 		}
 		done <- err
@@ -347,6 +350,7 @@ func (s *Server) Stop() error {
 // Crash simulates a power loss and waits for the server to exit. The server sends no
 // further messages. Writes in progress reach its disk only if kept is true.
 func (s *Server) Crash(kept bool) {
+	s.crashed.Store(true)
 	s.host = s.host.Reborn()
 	s.disk = s.disk.Crash(kept)
 	s.term.Store(0)
