@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -131,6 +132,9 @@ type leaderSearch struct {
 func (h *leaderSearch) advance(address, hint string, found bool) (to string, wait bool) {
 	if found {
 		h.hinted, h.staleHint, h.sinceHint = false, address, 0
+		if i := slices.Index(h.servers, address); i >= 0 {
+			h.next = i // the lost leader comes last, because an attempt to reach it may have to time out
+		}
 	}
 	h.next = (h.next + 1) % len(h.servers)
 	if hint != "" && !h.hinted && (hint != h.staleHint || h.sinceHint >= len(h.servers)) {

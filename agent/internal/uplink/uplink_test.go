@@ -419,3 +419,17 @@ func TestAgentLeavesServerThatRejectsItsStreamAndVanishes(t *testing.T) {
 		})
 	})
 }
+
+// A leader that has lost power does not refuse connections, so each attempt costs a timeout.
+func TestLostLeaderIsTriedAfterAllOtherServers(t *testing.T) {
+	servers := []string{"s1", "s2", "s3"}
+	for _, leader := range servers[1:] {
+		h := leaderSearch{servers: servers}
+		at, _ := h.advance("s1", leader, false)
+		for i := range len(servers) - 1 {
+			if at, _ = h.advance(at, "", i == 0); at == leader {
+				t.Errorf("attempt %d after the loss of %s goes to that server", i+1, leader)
+			}
+		}
+	}
+}
