@@ -6628,6 +6628,7 @@ type Report struct {
 	RouteSummary       *RouteSummary          `protobuf:"bytes,9,opt,name=route_summary,json=routeSummary,proto3" json:"route_summary,omitempty"`                      // if it is unset, routers lists every route of the node
 	CrossSiteHeartbeat *Heartbeat             `protobuf:"bytes,10,opt,name=cross_site_heartbeat,json=crossSiteHeartbeat,proto3" json:"cross_site_heartbeat,omitempty"` // evidence that the leader relays to the federation log
 	CrossSiteStream    uint64                 `protobuf:"varint,11,opt,name=cross_site_stream,json=crossSiteStream,proto3" json:"cross_site_stream,omitempty"`         // the value from ReportAck for which cross_site_heartbeat was encoded
+	FailedChecks       []*FailedCheck         `protobuf:"bytes,12,rep,name=failed_checks,json=failedChecks,proto3" json:"failed_checks,omitempty"`                     // repeated in every report, so that a new leader has them at once
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -6788,6 +6789,66 @@ func (x *Report) GetCrossSiteStream() uint64 {
 	return 0
 }
 
+func (x *Report) GetFailedChecks() []*FailedCheck {
+	if x != nil {
+		return x.FailedChecks
+	}
+	return nil
+}
+
+// FailedCheck identifies a takeover check that had a blocker when the node last ran it.
+type FailedCheck struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Group         string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
+	Resource      string                 `protobuf:"bytes,2,opt,name=resource,proto3" json:"resource,omitempty"` // the standby to activate or the VM to receive; empty for a new instance
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FailedCheck) Reset() {
+	*x = FailedCheck{}
+	mi := &file_forestall_v1_forestall_proto_msgTypes[104]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FailedCheck) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FailedCheck) ProtoMessage() {}
+
+func (x *FailedCheck) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_forestall_proto_msgTypes[104]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FailedCheck.ProtoReflect.Descriptor instead.
+func (*FailedCheck) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{104}
+}
+
+func (x *FailedCheck) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
+}
+
+func (x *FailedCheck) GetResource() string {
+	if x != nil {
+		return x.Resource
+	}
+	return ""
+}
+
 type TaskUpdate struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -6810,7 +6871,7 @@ type TaskUpdate struct {
 
 func (x *TaskUpdate) Reset() {
 	*x = TaskUpdate{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[104]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6822,7 +6883,7 @@ func (x *TaskUpdate) String() string {
 func (*TaskUpdate) ProtoMessage() {}
 
 func (x *TaskUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[104]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6835,7 +6896,7 @@ func (x *TaskUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskUpdate.ProtoReflect.Descriptor instead.
 func (*TaskUpdate) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{104}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *TaskUpdate) GetId() string {
@@ -6948,7 +7009,7 @@ type TakeoverFindings struct {
 
 func (x *TakeoverFindings) Reset() {
 	*x = TakeoverFindings{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[105]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6960,7 +7021,7 @@ func (x *TakeoverFindings) String() string {
 func (*TakeoverFindings) ProtoMessage() {}
 
 func (x *TakeoverFindings) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[105]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6973,7 +7034,7 @@ func (x *TakeoverFindings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeoverFindings.ProtoReflect.Descriptor instead.
 func (*TakeoverFindings) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{105}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *TakeoverFindings) GetBlocker() string {
@@ -7014,7 +7075,7 @@ type ConnectResponse struct {
 
 func (x *ConnectResponse) Reset() {
 	*x = ConnectResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[106]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7026,7 +7087,7 @@ func (x *ConnectResponse) String() string {
 func (*ConnectResponse) ProtoMessage() {}
 
 func (x *ConnectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[106]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7039,7 +7100,7 @@ func (x *ConnectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConnectResponse.ProtoReflect.Descriptor instead.
 func (*ConnectResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{106}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *ConnectResponse) GetItem() isConnectResponse_Item {
@@ -7170,7 +7231,7 @@ type Assignment struct {
 
 func (x *Assignment) Reset() {
 	*x = Assignment{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[107]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7182,7 +7243,7 @@ func (x *Assignment) String() string {
 func (*Assignment) ProtoMessage() {}
 
 func (x *Assignment) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[107]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7195,7 +7256,7 @@ func (x *Assignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Assignment.ProtoReflect.Descriptor instead.
 func (*Assignment) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{107}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *Assignment) GetRevision() uint64 {
@@ -7314,7 +7375,7 @@ type AvoidedEndpoint struct {
 
 func (x *AvoidedEndpoint) Reset() {
 	*x = AvoidedEndpoint{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[108]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7326,7 +7387,7 @@ func (x *AvoidedEndpoint) String() string {
 func (*AvoidedEndpoint) ProtoMessage() {}
 
 func (x *AvoidedEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[108]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7339,7 +7400,7 @@ func (x *AvoidedEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AvoidedEndpoint.ProtoReflect.Descriptor instead.
 func (*AvoidedEndpoint) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{108}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *AvoidedEndpoint) GetGroup() string {
@@ -7370,7 +7431,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[109]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7382,7 +7443,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[109]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7395,7 +7456,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{109}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *Member) GetGroup() string {
@@ -7448,7 +7509,7 @@ type DatabaseCopy struct {
 
 func (x *DatabaseCopy) Reset() {
 	*x = DatabaseCopy{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[110]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7460,7 +7521,7 @@ func (x *DatabaseCopy) String() string {
 func (*DatabaseCopy) ProtoMessage() {}
 
 func (x *DatabaseCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[110]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7473,7 +7534,7 @@ func (x *DatabaseCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DatabaseCopy.ProtoReflect.Descriptor instead.
 func (*DatabaseCopy) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{110}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *DatabaseCopy) GetResource() string {
@@ -7529,7 +7590,7 @@ type AssignedResource struct {
 
 func (x *AssignedResource) Reset() {
 	*x = AssignedResource{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[111]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7541,7 +7602,7 @@ func (x *AssignedResource) String() string {
 func (*AssignedResource) ProtoMessage() {}
 
 func (x *AssignedResource) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[111]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7554,7 +7615,7 @@ func (x *AssignedResource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AssignedResource.ProtoReflect.Descriptor instead.
 func (*AssignedResource) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{111}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *AssignedResource) GetResource() *Resource {
@@ -7607,7 +7668,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[112]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7619,7 +7680,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[112]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7632,7 +7693,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{112}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *Task) GetId() string {
@@ -7802,7 +7863,7 @@ type ReportAck struct {
 
 func (x *ReportAck) Reset() {
 	*x = ReportAck{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[113]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7814,7 +7875,7 @@ func (x *ReportAck) String() string {
 func (*ReportAck) ProtoMessage() {}
 
 func (x *ReportAck) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[113]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7827,7 +7888,7 @@ func (x *ReportAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportAck.ProtoReflect.Descriptor instead.
 func (*ReportAck) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{113}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *ReportAck) GetSeq() uint64 {
@@ -7912,7 +7973,7 @@ type HandOver struct {
 
 func (x *HandOver) Reset() {
 	*x = HandOver{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[114]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7924,7 +7985,7 @@ func (x *HandOver) String() string {
 func (*HandOver) ProtoMessage() {}
 
 func (x *HandOver) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[114]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7937,7 +7998,7 @@ func (x *HandOver) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HandOver.ProtoReflect.Descriptor instead.
 func (*HandOver) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{114}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *HandOver) GetGroup() string {
@@ -7973,7 +8034,7 @@ type ValidEpochs struct {
 
 func (x *ValidEpochs) Reset() {
 	*x = ValidEpochs{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[115]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7985,7 +8046,7 @@ func (x *ValidEpochs) String() string {
 func (*ValidEpochs) ProtoMessage() {}
 
 func (x *ValidEpochs) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[115]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7998,7 +8059,7 @@ func (x *ValidEpochs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ValidEpochs.ProtoReflect.Descriptor instead.
 func (*ValidEpochs) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{115}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *ValidEpochs) GetSeq() uint64 {
@@ -8027,7 +8088,7 @@ type ValidEpoch struct {
 
 func (x *ValidEpoch) Reset() {
 	*x = ValidEpoch{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[116]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8039,7 +8100,7 @@ func (x *ValidEpoch) String() string {
 func (*ValidEpoch) ProtoMessage() {}
 
 func (x *ValidEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[116]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8052,7 +8113,7 @@ func (x *ValidEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ValidEpoch.ProtoReflect.Descriptor instead.
 func (*ValidEpoch) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{116}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *ValidEpoch) GetGroup() string {
@@ -8089,7 +8150,7 @@ type NearShares struct {
 
 func (x *NearShares) Reset() {
 	*x = NearShares{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[117]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8101,7 +8162,7 @@ func (x *NearShares) String() string {
 func (*NearShares) ProtoMessage() {}
 
 func (x *NearShares) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[117]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8114,7 +8175,7 @@ func (x *NearShares) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NearShares.ProtoReflect.Descriptor instead.
 func (*NearShares) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{117}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *NearShares) GetGroup() string {
@@ -8155,7 +8216,7 @@ type EndpointScore struct {
 
 func (x *EndpointScore) Reset() {
 	*x = EndpointScore{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[118]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8167,7 +8228,7 @@ func (x *EndpointScore) String() string {
 func (*EndpointScore) ProtoMessage() {}
 
 func (x *EndpointScore) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[118]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8180,7 +8241,7 @@ func (x *EndpointScore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointScore.ProtoReflect.Descriptor instead.
 func (*EndpointScore) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{118}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *EndpointScore) GetResource() string {
@@ -8206,7 +8267,7 @@ type Redirect struct {
 
 func (x *Redirect) Reset() {
 	*x = Redirect{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[119]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8218,7 +8279,7 @@ func (x *Redirect) String() string {
 func (*Redirect) ProtoMessage() {}
 
 func (x *Redirect) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[119]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8231,7 +8292,7 @@ func (x *Redirect) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Redirect.ProtoReflect.Descriptor instead.
 func (*Redirect) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{119}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *Redirect) GetAddress() string {
@@ -8259,7 +8320,7 @@ type RenewRequest struct {
 
 func (x *RenewRequest) Reset() {
 	*x = RenewRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[120]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8271,7 +8332,7 @@ func (x *RenewRequest) String() string {
 func (*RenewRequest) ProtoMessage() {}
 
 func (x *RenewRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[120]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8284,7 +8345,7 @@ func (x *RenewRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewRequest.ProtoReflect.Descriptor instead.
 func (*RenewRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{120}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *RenewRequest) GetGroup() string {
@@ -8362,7 +8423,7 @@ type RenewResponse struct {
 
 func (x *RenewResponse) Reset() {
 	*x = RenewResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[121]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8374,7 +8435,7 @@ func (x *RenewResponse) String() string {
 func (*RenewResponse) ProtoMessage() {}
 
 func (x *RenewResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[121]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8387,7 +8448,7 @@ func (x *RenewResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewResponse.ProtoReflect.Descriptor instead.
 func (*RenewResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{121}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *RenewResponse) GetGranted() bool {
@@ -8458,7 +8519,7 @@ type PromiseRequest struct {
 
 func (x *PromiseRequest) Reset() {
 	*x = PromiseRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[122]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8470,7 +8531,7 @@ func (x *PromiseRequest) String() string {
 func (*PromiseRequest) ProtoMessage() {}
 
 func (x *PromiseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[122]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8483,7 +8544,7 @@ func (x *PromiseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromiseRequest.ProtoReflect.Descriptor instead.
 func (*PromiseRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{122}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *PromiseRequest) GetGroup() string {
@@ -8522,7 +8583,7 @@ type PromiseResponse struct {
 
 func (x *PromiseResponse) Reset() {
 	*x = PromiseResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[123]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8534,7 +8595,7 @@ func (x *PromiseResponse) String() string {
 func (*PromiseResponse) ProtoMessage() {}
 
 func (x *PromiseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[123]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8547,7 +8608,7 @@ func (x *PromiseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromiseResponse.ProtoReflect.Descriptor instead.
 func (*PromiseResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{123}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{124}
 }
 
 type AcquitRequest struct {
@@ -8560,7 +8621,7 @@ type AcquitRequest struct {
 
 func (x *AcquitRequest) Reset() {
 	*x = AcquitRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[124]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8572,7 +8633,7 @@ func (x *AcquitRequest) String() string {
 func (*AcquitRequest) ProtoMessage() {}
 
 func (x *AcquitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[124]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8585,7 +8646,7 @@ func (x *AcquitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcquitRequest.ProtoReflect.Descriptor instead.
 func (*AcquitRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{124}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *AcquitRequest) GetGroup() string {
@@ -8610,7 +8671,7 @@ type AcquitResponse struct {
 
 func (x *AcquitResponse) Reset() {
 	*x = AcquitResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[125]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8622,7 +8683,7 @@ func (x *AcquitResponse) String() string {
 func (*AcquitResponse) ProtoMessage() {}
 
 func (x *AcquitResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[125]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8635,7 +8696,7 @@ func (x *AcquitResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcquitResponse.ProtoReflect.Descriptor instead.
 func (*AcquitResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{125}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{126}
 }
 
 type BreakGlassRequest struct {
@@ -8651,7 +8712,7 @@ type BreakGlassRequest struct {
 
 func (x *BreakGlassRequest) Reset() {
 	*x = BreakGlassRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[126]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8663,7 +8724,7 @@ func (x *BreakGlassRequest) String() string {
 func (*BreakGlassRequest) ProtoMessage() {}
 
 func (x *BreakGlassRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[126]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8676,7 +8737,7 @@ func (x *BreakGlassRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BreakGlassRequest.ProtoReflect.Descriptor instead.
 func (*BreakGlassRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{126}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *BreakGlassRequest) GetGroup() string {
@@ -8727,7 +8788,7 @@ type BreakGlassResponse struct {
 
 func (x *BreakGlassResponse) Reset() {
 	*x = BreakGlassResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[127]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8739,7 +8800,7 @@ func (x *BreakGlassResponse) String() string {
 func (*BreakGlassResponse) ProtoMessage() {}
 
 func (x *BreakGlassResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[127]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8752,7 +8813,7 @@ func (x *BreakGlassResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BreakGlassResponse.ProtoReflect.Descriptor instead.
 func (*BreakGlassResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{127}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *BreakGlassResponse) GetResource() string {
@@ -8801,7 +8862,7 @@ type StandsRequest struct {
 
 func (x *StandsRequest) Reset() {
 	*x = StandsRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[128]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8813,7 +8874,7 @@ func (x *StandsRequest) String() string {
 func (*StandsRequest) ProtoMessage() {}
 
 func (x *StandsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[128]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8826,7 +8887,7 @@ func (x *StandsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandsRequest.ProtoReflect.Descriptor instead.
 func (*StandsRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{128}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *StandsRequest) GetGroup() string {
@@ -8860,7 +8921,7 @@ type StandsResponse struct {
 
 func (x *StandsResponse) Reset() {
 	*x = StandsResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[129]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8872,7 +8933,7 @@ func (x *StandsResponse) String() string {
 func (*StandsResponse) ProtoMessage() {}
 
 func (x *StandsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[129]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8885,7 +8946,7 @@ func (x *StandsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandsResponse.ProtoReflect.Descriptor instead.
 func (*StandsResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{129}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *StandsResponse) GetLeft() *durationpb.Duration {
@@ -9408,7 +9469,7 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\aHolding\x122\n" +
 	"\bresource\x18\x01 \x01(\v2\x16.forestall.v1.ResourceR\bresource\x12\x12\n" +
 	"\x04spec\x18\x02 \x01(\fR\x04spec\x12\x16\n" +
-	"\x06writes\x18\x03 \x01(\x04R\x06writes\"\xcb\x06\n" +
+	"\x06writes\x18\x03 \x01(\x04R\x06writes\"\x8b\a\n" +
 	"\x06Report\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12*\n" +
 	"\x02at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x122\n" +
@@ -9430,7 +9491,11 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\rroute_summary\x18\t \x01(\v2\x1a.forestall.v1.RouteSummaryR\frouteSummary\x12I\n" +
 	"\x14cross_site_heartbeat\x18\n" +
 	" \x01(\v2\x17.forestall.v1.HeartbeatR\x12crossSiteHeartbeat\x12*\n" +
-	"\x11cross_site_stream\x18\v \x01(\x04R\x0fcrossSiteStream\"\xb1\x03\n" +
+	"\x11cross_site_stream\x18\v \x01(\x04R\x0fcrossSiteStream\x12>\n" +
+	"\rfailed_checks\x18\f \x03(\v2\x19.forestall.v1.FailedCheckR\ffailedChecks\"?\n" +
+	"\vFailedCheck\x12\x14\n" +
+	"\x05group\x18\x01 \x01(\tR\x05group\x12\x1a\n" +
+	"\bresource\x18\x02 \x01(\tR\bresource\"\xb1\x03\n" +
 	"\n" +
 	"TaskUpdate\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
@@ -9709,7 +9774,7 @@ func file_forestall_v1_forestall_proto_rawDescGZIP() []byte {
 }
 
 var file_forestall_v1_forestall_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_forestall_v1_forestall_proto_msgTypes = make([]protoimpl.MessageInfo, 134)
+var file_forestall_v1_forestall_proto_msgTypes = make([]protoimpl.MessageInfo, 135)
 var file_forestall_v1_forestall_proto_goTypes = []any{
 	(Disposition)(0),                   // 0: forestall.v1.Disposition
 	(*GetMetricsRequest)(nil),          // 1: forestall.v1.GetMetricsRequest
@@ -9816,325 +9881,327 @@ var file_forestall_v1_forestall_proto_goTypes = []any{
 	(*Hello)(nil),                      // 102: forestall.v1.Hello
 	(*Holding)(nil),                    // 103: forestall.v1.Holding
 	(*Report)(nil),                     // 104: forestall.v1.Report
-	(*TaskUpdate)(nil),                 // 105: forestall.v1.TaskUpdate
-	(*TakeoverFindings)(nil),           // 106: forestall.v1.TakeoverFindings
-	(*ConnectResponse)(nil),            // 107: forestall.v1.ConnectResponse
-	(*Assignment)(nil),                 // 108: forestall.v1.Assignment
-	(*AvoidedEndpoint)(nil),            // 109: forestall.v1.AvoidedEndpoint
-	(*Member)(nil),                     // 110: forestall.v1.Member
-	(*DatabaseCopy)(nil),               // 111: forestall.v1.DatabaseCopy
-	(*AssignedResource)(nil),           // 112: forestall.v1.AssignedResource
-	(*Task)(nil),                       // 113: forestall.v1.Task
-	(*ReportAck)(nil),                  // 114: forestall.v1.ReportAck
-	(*HandOver)(nil),                   // 115: forestall.v1.HandOver
-	(*ValidEpochs)(nil),                // 116: forestall.v1.ValidEpochs
-	(*ValidEpoch)(nil),                 // 117: forestall.v1.ValidEpoch
-	(*NearShares)(nil),                 // 118: forestall.v1.NearShares
-	(*EndpointScore)(nil),              // 119: forestall.v1.EndpointScore
-	(*Redirect)(nil),                   // 120: forestall.v1.Redirect
-	(*RenewRequest)(nil),               // 121: forestall.v1.RenewRequest
-	(*RenewResponse)(nil),              // 122: forestall.v1.RenewResponse
-	(*PromiseRequest)(nil),             // 123: forestall.v1.PromiseRequest
-	(*PromiseResponse)(nil),            // 124: forestall.v1.PromiseResponse
-	(*AcquitRequest)(nil),              // 125: forestall.v1.AcquitRequest
-	(*AcquitResponse)(nil),             // 126: forestall.v1.AcquitResponse
-	(*BreakGlassRequest)(nil),          // 127: forestall.v1.BreakGlassRequest
-	(*BreakGlassResponse)(nil),         // 128: forestall.v1.BreakGlassResponse
-	(*StandsRequest)(nil),              // 129: forestall.v1.StandsRequest
-	(*StandsResponse)(nil),             // 130: forestall.v1.StandsResponse
-	nil,                                // 131: forestall.v1.StartOperationRequest.WeightsEntry
-	nil,                                // 132: forestall.v1.Hello.EpochsEntry
-	nil,                                // 133: forestall.v1.Hello.LabelsEntry
-	nil,                                // 134: forestall.v1.NearShares.SharesEntry
-	(*Observed)(nil),                   // 135: forestall.v1.Observed
-	(*durationpb.Duration)(nil),        // 136: google.protobuf.Duration
-	(*Hold)(nil),                       // 137: forestall.v1.Hold
-	(*Storm)(nil),                      // 138: forestall.v1.Storm
-	(*Server)(nil),                     // 139: forestall.v1.Server
-	(*timestamppb.Timestamp)(nil),      // 140: google.protobuf.Timestamp
-	(*Alert)(nil),                      // 141: forestall.v1.Alert
-	(*Environment)(nil),                // 142: forestall.v1.Environment
-	(*Group)(nil),                      // 143: forestall.v1.Group
-	(*Decision)(nil),                   // 144: forestall.v1.Decision
-	(*Operation)(nil),                  // 145: forestall.v1.Operation
-	(*NeedlessMoves)(nil),              // 146: forestall.v1.NeedlessMoves
-	(*GroupSpec)(nil),                  // 147: forestall.v1.GroupSpec
-	(*SpecChange)(nil),                 // 148: forestall.v1.SpecChange
-	(*Resource)(nil),                   // 149: forestall.v1.Resource
-	(*RolloutSpec)(nil),                // 150: forestall.v1.RolloutSpec
-	(*RestoreTarget)(nil),              // 151: forestall.v1.RestoreTarget
-	(*Outcome)(nil),                    // 152: forestall.v1.Outcome
-	(*Model)(nil),                      // 153: forestall.v1.Model
-	(*Alarm)(nil),                      // 154: forestall.v1.Alarm
-	(*FailureScore)(nil),               // 155: forestall.v1.FailureScore
-	(*Evidence)(nil),                   // 156: forestall.v1.Evidence
-	(*WatchedSeries)(nil),              // 157: forestall.v1.WatchedSeries
-	(*Node)(nil),                       // 158: forestall.v1.Node
-	(*LostWeight)(nil),                 // 159: forestall.v1.LostWeight
-	(*NearWork)(nil),                   // 160: forestall.v1.NearWork
-	(*Protection)(nil),                 // 161: forestall.v1.Protection
-	(*JoinToken)(nil),                  // 162: forestall.v1.JoinToken
-	(*Event)(nil),                      // 163: forestall.v1.Event
-	(*RouterStatus)(nil),               // 164: forestall.v1.RouterStatus
-	(*HostReport)(nil),                 // 165: forestall.v1.HostReport
-	(*ForecastReport)(nil),             // 166: forestall.v1.ForecastReport
-	(*NodeUsage)(nil),                  // 167: forestall.v1.NodeUsage
-	(*Heartbeat)(nil),                  // 168: forestall.v1.Heartbeat
-	(*RouteSummary)(nil),               // 169: forestall.v1.RouteSummary
-	(*Position)(nil),                   // 170: forestall.v1.Position
-	(*Route)(nil),                      // 171: forestall.v1.Route
-	(*Synchrony)(nil),                  // 172: forestall.v1.Synchrony
-	(*VMTask)(nil),                     // 173: forestall.v1.VMTask
-	(*WatchdogRequest)(nil),            // 174: forestall.v1.WatchdogRequest
-	(*WatchdogResponse)(nil),           // 175: forestall.v1.WatchdogResponse
-	(*ReleaseWatchdogRequest)(nil),     // 176: forestall.v1.ReleaseWatchdogRequest
-	(*ReleaseWatchdogResponse)(nil),    // 177: forestall.v1.ReleaseWatchdogResponse
+	(*FailedCheck)(nil),                // 105: forestall.v1.FailedCheck
+	(*TaskUpdate)(nil),                 // 106: forestall.v1.TaskUpdate
+	(*TakeoverFindings)(nil),           // 107: forestall.v1.TakeoverFindings
+	(*ConnectResponse)(nil),            // 108: forestall.v1.ConnectResponse
+	(*Assignment)(nil),                 // 109: forestall.v1.Assignment
+	(*AvoidedEndpoint)(nil),            // 110: forestall.v1.AvoidedEndpoint
+	(*Member)(nil),                     // 111: forestall.v1.Member
+	(*DatabaseCopy)(nil),               // 112: forestall.v1.DatabaseCopy
+	(*AssignedResource)(nil),           // 113: forestall.v1.AssignedResource
+	(*Task)(nil),                       // 114: forestall.v1.Task
+	(*ReportAck)(nil),                  // 115: forestall.v1.ReportAck
+	(*HandOver)(nil),                   // 116: forestall.v1.HandOver
+	(*ValidEpochs)(nil),                // 117: forestall.v1.ValidEpochs
+	(*ValidEpoch)(nil),                 // 118: forestall.v1.ValidEpoch
+	(*NearShares)(nil),                 // 119: forestall.v1.NearShares
+	(*EndpointScore)(nil),              // 120: forestall.v1.EndpointScore
+	(*Redirect)(nil),                   // 121: forestall.v1.Redirect
+	(*RenewRequest)(nil),               // 122: forestall.v1.RenewRequest
+	(*RenewResponse)(nil),              // 123: forestall.v1.RenewResponse
+	(*PromiseRequest)(nil),             // 124: forestall.v1.PromiseRequest
+	(*PromiseResponse)(nil),            // 125: forestall.v1.PromiseResponse
+	(*AcquitRequest)(nil),              // 126: forestall.v1.AcquitRequest
+	(*AcquitResponse)(nil),             // 127: forestall.v1.AcquitResponse
+	(*BreakGlassRequest)(nil),          // 128: forestall.v1.BreakGlassRequest
+	(*BreakGlassResponse)(nil),         // 129: forestall.v1.BreakGlassResponse
+	(*StandsRequest)(nil),              // 130: forestall.v1.StandsRequest
+	(*StandsResponse)(nil),             // 131: forestall.v1.StandsResponse
+	nil,                                // 132: forestall.v1.StartOperationRequest.WeightsEntry
+	nil,                                // 133: forestall.v1.Hello.EpochsEntry
+	nil,                                // 134: forestall.v1.Hello.LabelsEntry
+	nil,                                // 135: forestall.v1.NearShares.SharesEntry
+	(*Observed)(nil),                   // 136: forestall.v1.Observed
+	(*durationpb.Duration)(nil),        // 137: google.protobuf.Duration
+	(*Hold)(nil),                       // 138: forestall.v1.Hold
+	(*Storm)(nil),                      // 139: forestall.v1.Storm
+	(*Server)(nil),                     // 140: forestall.v1.Server
+	(*timestamppb.Timestamp)(nil),      // 141: google.protobuf.Timestamp
+	(*Alert)(nil),                      // 142: forestall.v1.Alert
+	(*Environment)(nil),                // 143: forestall.v1.Environment
+	(*Group)(nil),                      // 144: forestall.v1.Group
+	(*Decision)(nil),                   // 145: forestall.v1.Decision
+	(*Operation)(nil),                  // 146: forestall.v1.Operation
+	(*NeedlessMoves)(nil),              // 147: forestall.v1.NeedlessMoves
+	(*GroupSpec)(nil),                  // 148: forestall.v1.GroupSpec
+	(*SpecChange)(nil),                 // 149: forestall.v1.SpecChange
+	(*Resource)(nil),                   // 150: forestall.v1.Resource
+	(*RolloutSpec)(nil),                // 151: forestall.v1.RolloutSpec
+	(*RestoreTarget)(nil),              // 152: forestall.v1.RestoreTarget
+	(*Outcome)(nil),                    // 153: forestall.v1.Outcome
+	(*Model)(nil),                      // 154: forestall.v1.Model
+	(*Alarm)(nil),                      // 155: forestall.v1.Alarm
+	(*FailureScore)(nil),               // 156: forestall.v1.FailureScore
+	(*Evidence)(nil),                   // 157: forestall.v1.Evidence
+	(*WatchedSeries)(nil),              // 158: forestall.v1.WatchedSeries
+	(*Node)(nil),                       // 159: forestall.v1.Node
+	(*LostWeight)(nil),                 // 160: forestall.v1.LostWeight
+	(*NearWork)(nil),                   // 161: forestall.v1.NearWork
+	(*Protection)(nil),                 // 162: forestall.v1.Protection
+	(*JoinToken)(nil),                  // 163: forestall.v1.JoinToken
+	(*Event)(nil),                      // 164: forestall.v1.Event
+	(*RouterStatus)(nil),               // 165: forestall.v1.RouterStatus
+	(*HostReport)(nil),                 // 166: forestall.v1.HostReport
+	(*ForecastReport)(nil),             // 167: forestall.v1.ForecastReport
+	(*NodeUsage)(nil),                  // 168: forestall.v1.NodeUsage
+	(*Heartbeat)(nil),                  // 169: forestall.v1.Heartbeat
+	(*RouteSummary)(nil),               // 170: forestall.v1.RouteSummary
+	(*Position)(nil),                   // 171: forestall.v1.Position
+	(*Route)(nil),                      // 172: forestall.v1.Route
+	(*Synchrony)(nil),                  // 173: forestall.v1.Synchrony
+	(*VMTask)(nil),                     // 174: forestall.v1.VMTask
+	(*WatchdogRequest)(nil),            // 175: forestall.v1.WatchdogRequest
+	(*WatchdogResponse)(nil),           // 176: forestall.v1.WatchdogResponse
+	(*ReleaseWatchdogRequest)(nil),     // 177: forestall.v1.ReleaseWatchdogRequest
+	(*ReleaseWatchdogResponse)(nil),    // 178: forestall.v1.ReleaseWatchdogResponse
 }
 var file_forestall_v1_forestall_proto_depIdxs = []int32{
-	135, // 0: forestall.v1.GetReplicationResponse.observed:type_name -> forestall.v1.Observed
-	136, // 1: forestall.v1.GetReplicationResponse.age:type_name -> google.protobuf.Duration
-	137, // 2: forestall.v1.GetStatusResponse.holds:type_name -> forestall.v1.Hold
-	138, // 3: forestall.v1.GetStatusResponse.storms:type_name -> forestall.v1.Storm
-	139, // 4: forestall.v1.GetStatusResponse.servers:type_name -> forestall.v1.Server
-	140, // 5: forestall.v1.GetStatusResponse.at:type_name -> google.protobuf.Timestamp
-	141, // 6: forestall.v1.GetStatusResponse.alert_list:type_name -> forestall.v1.Alert
+	136, // 0: forestall.v1.GetReplicationResponse.observed:type_name -> forestall.v1.Observed
+	137, // 1: forestall.v1.GetReplicationResponse.age:type_name -> google.protobuf.Duration
+	138, // 2: forestall.v1.GetStatusResponse.holds:type_name -> forestall.v1.Hold
+	139, // 3: forestall.v1.GetStatusResponse.storms:type_name -> forestall.v1.Storm
+	140, // 4: forestall.v1.GetStatusResponse.servers:type_name -> forestall.v1.Server
+	141, // 5: forestall.v1.GetStatusResponse.at:type_name -> google.protobuf.Timestamp
+	142, // 6: forestall.v1.GetStatusResponse.alert_list:type_name -> forestall.v1.Alert
 	7,   // 7: forestall.v1.GetStatusResponse.group_states:type_name -> forestall.v1.GroupsInState
 	7,   // 8: forestall.v1.GetStatusResponse.protection_states:type_name -> forestall.v1.GroupsInState
 	7,   // 9: forestall.v1.GetStatusResponse.config_states:type_name -> forestall.v1.GroupsInState
-	142, // 10: forestall.v1.ListEnvironmentsResponse.environments:type_name -> forestall.v1.Environment
-	142, // 11: forestall.v1.ApplyEnvironmentRequest.environment:type_name -> forestall.v1.Environment
-	142, // 12: forestall.v1.ApplyEnvironmentResponse.environment:type_name -> forestall.v1.Environment
-	143, // 13: forestall.v1.ListGroupsResponse.groups:type_name -> forestall.v1.Group
-	143, // 14: forestall.v1.GetGroupResponse.group:type_name -> forestall.v1.Group
-	144, // 15: forestall.v1.GetGroupResponse.decision:type_name -> forestall.v1.Decision
-	145, // 16: forestall.v1.GetGroupResponse.operations:type_name -> forestall.v1.Operation
-	146, // 17: forestall.v1.GetGroupResponse.needless:type_name -> forestall.v1.NeedlessMoves
-	147, // 18: forestall.v1.ApplyGroupRequest.spec:type_name -> forestall.v1.GroupSpec
-	143, // 19: forestall.v1.ApplyGroupResponse.group:type_name -> forestall.v1.Group
-	144, // 20: forestall.v1.ApplyGroupResponse.plan:type_name -> forestall.v1.Decision
-	148, // 21: forestall.v1.ApplyGroupResponse.changes:type_name -> forestall.v1.SpecChange
+	143, // 10: forestall.v1.ListEnvironmentsResponse.environments:type_name -> forestall.v1.Environment
+	143, // 11: forestall.v1.ApplyEnvironmentRequest.environment:type_name -> forestall.v1.Environment
+	143, // 12: forestall.v1.ApplyEnvironmentResponse.environment:type_name -> forestall.v1.Environment
+	144, // 13: forestall.v1.ListGroupsResponse.groups:type_name -> forestall.v1.Group
+	144, // 14: forestall.v1.GetGroupResponse.group:type_name -> forestall.v1.Group
+	145, // 15: forestall.v1.GetGroupResponse.decision:type_name -> forestall.v1.Decision
+	146, // 16: forestall.v1.GetGroupResponse.operations:type_name -> forestall.v1.Operation
+	147, // 17: forestall.v1.GetGroupResponse.needless:type_name -> forestall.v1.NeedlessMoves
+	148, // 18: forestall.v1.ApplyGroupRequest.spec:type_name -> forestall.v1.GroupSpec
+	144, // 19: forestall.v1.ApplyGroupResponse.group:type_name -> forestall.v1.Group
+	145, // 20: forestall.v1.ApplyGroupResponse.plan:type_name -> forestall.v1.Decision
+	149, // 21: forestall.v1.ApplyGroupResponse.changes:type_name -> forestall.v1.SpecChange
 	0,   // 22: forestall.v1.DeleteGroupRequest.disposition:type_name -> forestall.v1.Disposition
-	149, // 23: forestall.v1.DeleteGroupResponse.resources:type_name -> forestall.v1.Resource
-	145, // 24: forestall.v1.DeleteGroupResponse.operation:type_name -> forestall.v1.Operation
-	131, // 25: forestall.v1.StartOperationRequest.weights:type_name -> forestall.v1.StartOperationRequest.WeightsEntry
-	150, // 26: forestall.v1.StartOperationRequest.rollout:type_name -> forestall.v1.RolloutSpec
-	151, // 27: forestall.v1.StartOperationRequest.target:type_name -> forestall.v1.RestoreTarget
-	145, // 28: forestall.v1.StartOperationResponse.operation:type_name -> forestall.v1.Operation
-	144, // 29: forestall.v1.StartOperationResponse.decision:type_name -> forestall.v1.Decision
-	145, // 30: forestall.v1.ListOperationsResponse.operations:type_name -> forestall.v1.Operation
-	145, // 31: forestall.v1.GetOperationResponse.operation:type_name -> forestall.v1.Operation
-	144, // 32: forestall.v1.GetOperationResponse.decision:type_name -> forestall.v1.Decision
-	145, // 33: forestall.v1.ApproveOperationResponse.operation:type_name -> forestall.v1.Operation
-	145, // 34: forestall.v1.PauseOperationResponse.operation:type_name -> forestall.v1.Operation
-	145, // 35: forestall.v1.CancelOperationResponse.operation:type_name -> forestall.v1.Operation
-	152, // 36: forestall.v1.MarkOutcomeResponse.outcome:type_name -> forestall.v1.Outcome
-	153, // 37: forestall.v1.ListModelsResponse.models:type_name -> forestall.v1.Model
-	153, // 38: forestall.v1.GetModelResponse.model:type_name -> forestall.v1.Model
-	154, // 39: forestall.v1.GetModelResponse.alarms:type_name -> forestall.v1.Alarm
-	153, // 40: forestall.v1.AddModelResponse.model:type_name -> forestall.v1.Model
-	153, // 41: forestall.v1.PromoteModelResponse.model:type_name -> forestall.v1.Model
-	153, // 42: forestall.v1.DemoteModelResponse.model:type_name -> forestall.v1.Model
-	149, // 43: forestall.v1.ListResourcesResponse.resources:type_name -> forestall.v1.Resource
-	149, // 44: forestall.v1.GetResourceResponse.resource:type_name -> forestall.v1.Resource
-	155, // 45: forestall.v1.GetResourceResponse.score:type_name -> forestall.v1.FailureScore
-	156, // 46: forestall.v1.GetResourceResponse.evidence:type_name -> forestall.v1.Evidence
-	135, // 47: forestall.v1.GetResourceResponse.observed:type_name -> forestall.v1.Observed
-	157, // 48: forestall.v1.GetResourceResponse.watched:type_name -> forestall.v1.WatchedSeries
-	158, // 49: forestall.v1.ListNodesResponse.nodes:type_name -> forestall.v1.Node
-	158, // 50: forestall.v1.GetNodeResponse.node:type_name -> forestall.v1.Node
-	149, // 51: forestall.v1.GetNodeResponse.resources:type_name -> forestall.v1.Resource
-	137, // 52: forestall.v1.GetNodeResponse.holds:type_name -> forestall.v1.Hold
-	157, // 53: forestall.v1.GetNodeResponse.watched:type_name -> forestall.v1.WatchedSeries
-	139, // 54: forestall.v1.ListServersResponse.servers:type_name -> forestall.v1.Server
-	147, // 55: forestall.v1.PlanRequest.spec:type_name -> forestall.v1.GroupSpec
-	144, // 56: forestall.v1.PlanResponse.decisions:type_name -> forestall.v1.Decision
-	144, // 57: forestall.v1.ExplainResponse.decision:type_name -> forestall.v1.Decision
-	155, // 58: forestall.v1.ExplainResponse.scores:type_name -> forestall.v1.FailureScore
-	145, // 59: forestall.v1.ExplainResponse.operation:type_name -> forestall.v1.Operation
-	159, // 60: forestall.v1.ExplainResponse.lost_weights:type_name -> forestall.v1.LostWeight
-	160, // 61: forestall.v1.ExplainResponse.near:type_name -> forestall.v1.NearWork
-	146, // 62: forestall.v1.ExplainResponse.needless:type_name -> forestall.v1.NeedlessMoves
-	161, // 63: forestall.v1.ExplainResponse.protection:type_name -> forestall.v1.Protection
-	144, // 64: forestall.v1.ListDecisionsResponse.decisions:type_name -> forestall.v1.Decision
-	137, // 65: forestall.v1.ListHoldsResponse.holds:type_name -> forestall.v1.Hold
-	138, // 66: forestall.v1.ListHoldsResponse.storms:type_name -> forestall.v1.Storm
-	136, // 67: forestall.v1.SetHoldRequest.lasts:type_name -> google.protobuf.Duration
-	137, // 68: forestall.v1.SetHoldResponse.hold:type_name -> forestall.v1.Hold
-	136, // 69: forestall.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
-	162, // 70: forestall.v1.CreateTokenResponse.token:type_name -> forestall.v1.JoinToken
-	162, // 71: forestall.v1.ListTokensResponse.tokens:type_name -> forestall.v1.JoinToken
+	150, // 23: forestall.v1.DeleteGroupResponse.resources:type_name -> forestall.v1.Resource
+	146, // 24: forestall.v1.DeleteGroupResponse.operation:type_name -> forestall.v1.Operation
+	132, // 25: forestall.v1.StartOperationRequest.weights:type_name -> forestall.v1.StartOperationRequest.WeightsEntry
+	151, // 26: forestall.v1.StartOperationRequest.rollout:type_name -> forestall.v1.RolloutSpec
+	152, // 27: forestall.v1.StartOperationRequest.target:type_name -> forestall.v1.RestoreTarget
+	146, // 28: forestall.v1.StartOperationResponse.operation:type_name -> forestall.v1.Operation
+	145, // 29: forestall.v1.StartOperationResponse.decision:type_name -> forestall.v1.Decision
+	146, // 30: forestall.v1.ListOperationsResponse.operations:type_name -> forestall.v1.Operation
+	146, // 31: forestall.v1.GetOperationResponse.operation:type_name -> forestall.v1.Operation
+	145, // 32: forestall.v1.GetOperationResponse.decision:type_name -> forestall.v1.Decision
+	146, // 33: forestall.v1.ApproveOperationResponse.operation:type_name -> forestall.v1.Operation
+	146, // 34: forestall.v1.PauseOperationResponse.operation:type_name -> forestall.v1.Operation
+	146, // 35: forestall.v1.CancelOperationResponse.operation:type_name -> forestall.v1.Operation
+	153, // 36: forestall.v1.MarkOutcomeResponse.outcome:type_name -> forestall.v1.Outcome
+	154, // 37: forestall.v1.ListModelsResponse.models:type_name -> forestall.v1.Model
+	154, // 38: forestall.v1.GetModelResponse.model:type_name -> forestall.v1.Model
+	155, // 39: forestall.v1.GetModelResponse.alarms:type_name -> forestall.v1.Alarm
+	154, // 40: forestall.v1.AddModelResponse.model:type_name -> forestall.v1.Model
+	154, // 41: forestall.v1.PromoteModelResponse.model:type_name -> forestall.v1.Model
+	154, // 42: forestall.v1.DemoteModelResponse.model:type_name -> forestall.v1.Model
+	150, // 43: forestall.v1.ListResourcesResponse.resources:type_name -> forestall.v1.Resource
+	150, // 44: forestall.v1.GetResourceResponse.resource:type_name -> forestall.v1.Resource
+	156, // 45: forestall.v1.GetResourceResponse.score:type_name -> forestall.v1.FailureScore
+	157, // 46: forestall.v1.GetResourceResponse.evidence:type_name -> forestall.v1.Evidence
+	136, // 47: forestall.v1.GetResourceResponse.observed:type_name -> forestall.v1.Observed
+	158, // 48: forestall.v1.GetResourceResponse.watched:type_name -> forestall.v1.WatchedSeries
+	159, // 49: forestall.v1.ListNodesResponse.nodes:type_name -> forestall.v1.Node
+	159, // 50: forestall.v1.GetNodeResponse.node:type_name -> forestall.v1.Node
+	150, // 51: forestall.v1.GetNodeResponse.resources:type_name -> forestall.v1.Resource
+	138, // 52: forestall.v1.GetNodeResponse.holds:type_name -> forestall.v1.Hold
+	158, // 53: forestall.v1.GetNodeResponse.watched:type_name -> forestall.v1.WatchedSeries
+	140, // 54: forestall.v1.ListServersResponse.servers:type_name -> forestall.v1.Server
+	148, // 55: forestall.v1.PlanRequest.spec:type_name -> forestall.v1.GroupSpec
+	145, // 56: forestall.v1.PlanResponse.decisions:type_name -> forestall.v1.Decision
+	145, // 57: forestall.v1.ExplainResponse.decision:type_name -> forestall.v1.Decision
+	156, // 58: forestall.v1.ExplainResponse.scores:type_name -> forestall.v1.FailureScore
+	146, // 59: forestall.v1.ExplainResponse.operation:type_name -> forestall.v1.Operation
+	160, // 60: forestall.v1.ExplainResponse.lost_weights:type_name -> forestall.v1.LostWeight
+	161, // 61: forestall.v1.ExplainResponse.near:type_name -> forestall.v1.NearWork
+	147, // 62: forestall.v1.ExplainResponse.needless:type_name -> forestall.v1.NeedlessMoves
+	162, // 63: forestall.v1.ExplainResponse.protection:type_name -> forestall.v1.Protection
+	145, // 64: forestall.v1.ListDecisionsResponse.decisions:type_name -> forestall.v1.Decision
+	138, // 65: forestall.v1.ListHoldsResponse.holds:type_name -> forestall.v1.Hold
+	139, // 66: forestall.v1.ListHoldsResponse.storms:type_name -> forestall.v1.Storm
+	137, // 67: forestall.v1.SetHoldRequest.lasts:type_name -> google.protobuf.Duration
+	138, // 68: forestall.v1.SetHoldResponse.hold:type_name -> forestall.v1.Hold
+	137, // 69: forestall.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	163, // 70: forestall.v1.CreateTokenResponse.token:type_name -> forestall.v1.JoinToken
+	163, // 71: forestall.v1.ListTokensResponse.tokens:type_name -> forestall.v1.JoinToken
 	88,  // 72: forestall.v1.RestoreSnapshotResponse.snapshot:type_name -> forestall.v1.Snapshot
-	140, // 73: forestall.v1.Snapshot.at:type_name -> google.protobuf.Timestamp
+	141, // 73: forestall.v1.Snapshot.at:type_name -> google.protobuf.Timestamp
 	89,  // 74: forestall.v1.Snapshot.groups:type_name -> forestall.v1.SnapshotGroup
 	92,  // 75: forestall.v1.AcceptGroupResponse.findings:type_name -> forestall.v1.Finding
-	163, // 76: forestall.v1.ListEventsResponse.events:type_name -> forestall.v1.Event
-	163, // 77: forestall.v1.WatchResponse.event:type_name -> forestall.v1.Event
-	155, // 78: forestall.v1.WatchResponse.score:type_name -> forestall.v1.FailureScore
+	164, // 76: forestall.v1.ListEventsResponse.events:type_name -> forestall.v1.Event
+	164, // 77: forestall.v1.WatchResponse.event:type_name -> forestall.v1.Event
+	156, // 78: forestall.v1.WatchResponse.score:type_name -> forestall.v1.FailureScore
 	102, // 79: forestall.v1.ConnectRequest.hello:type_name -> forestall.v1.Hello
 	104, // 80: forestall.v1.ConnectRequest.report:type_name -> forestall.v1.Report
-	105, // 81: forestall.v1.ConnectRequest.task:type_name -> forestall.v1.TaskUpdate
-	132, // 82: forestall.v1.Hello.epochs:type_name -> forestall.v1.Hello.EpochsEntry
+	106, // 81: forestall.v1.ConnectRequest.task:type_name -> forestall.v1.TaskUpdate
+	133, // 82: forestall.v1.Hello.epochs:type_name -> forestall.v1.Hello.EpochsEntry
 	103, // 83: forestall.v1.Hello.holdings:type_name -> forestall.v1.Holding
-	133, // 84: forestall.v1.Hello.labels:type_name -> forestall.v1.Hello.LabelsEntry
-	149, // 85: forestall.v1.Holding.resource:type_name -> forestall.v1.Resource
-	140, // 86: forestall.v1.Report.at:type_name -> google.protobuf.Timestamp
-	156, // 87: forestall.v1.Report.evidence:type_name -> forestall.v1.Evidence
-	135, // 88: forestall.v1.Report.observed:type_name -> forestall.v1.Observed
-	164, // 89: forestall.v1.Report.routers:type_name -> forestall.v1.RouterStatus
-	165, // 90: forestall.v1.Report.host:type_name -> forestall.v1.HostReport
-	166, // 91: forestall.v1.Report.forecasts:type_name -> forestall.v1.ForecastReport
-	167, // 92: forestall.v1.Report.usage:type_name -> forestall.v1.NodeUsage
-	168, // 93: forestall.v1.Report.heartbeat:type_name -> forestall.v1.Heartbeat
-	169, // 94: forestall.v1.Report.route_summary:type_name -> forestall.v1.RouteSummary
-	168, // 95: forestall.v1.Report.cross_site_heartbeat:type_name -> forestall.v1.Heartbeat
-	136, // 96: forestall.v1.TaskUpdate.took:type_name -> google.protobuf.Duration
-	170, // 97: forestall.v1.TaskUpdate.position:type_name -> forestall.v1.Position
-	106, // 98: forestall.v1.TaskUpdate.takeover:type_name -> forestall.v1.TakeoverFindings
-	108, // 99: forestall.v1.ConnectResponse.assignment:type_name -> forestall.v1.Assignment
-	113, // 100: forestall.v1.ConnectResponse.task:type_name -> forestall.v1.Task
-	114, // 101: forestall.v1.ConnectResponse.ack:type_name -> forestall.v1.ReportAck
-	120, // 102: forestall.v1.ConnectResponse.redirect:type_name -> forestall.v1.Redirect
-	108, // 103: forestall.v1.ConnectResponse.cross_site:type_name -> forestall.v1.Assignment
-	116, // 104: forestall.v1.ConnectResponse.valid_epochs:type_name -> forestall.v1.ValidEpochs
-	112, // 105: forestall.v1.Assignment.resources:type_name -> forestall.v1.AssignedResource
-	171, // 106: forestall.v1.Assignment.routes:type_name -> forestall.v1.Route
-	136, // 107: forestall.v1.Assignment.evidence_ttl:type_name -> google.protobuf.Duration
-	110, // 108: forestall.v1.Assignment.members:type_name -> forestall.v1.Member
-	109, // 109: forestall.v1.Assignment.avoided:type_name -> forestall.v1.AvoidedEndpoint
-	111, // 110: forestall.v1.Member.copies:type_name -> forestall.v1.DatabaseCopy
-	149, // 111: forestall.v1.AssignedResource.resource:type_name -> forestall.v1.Resource
-	136, // 112: forestall.v1.Task.timeout:type_name -> google.protobuf.Duration
-	170, // 113: forestall.v1.Task.min_position:type_name -> forestall.v1.Position
-	172, // 114: forestall.v1.Task.sync:type_name -> forestall.v1.Synchrony
-	173, // 115: forestall.v1.Task.vm:type_name -> forestall.v1.VMTask
-	151, // 116: forestall.v1.Task.target:type_name -> forestall.v1.RestoreTarget
-	119, // 117: forestall.v1.ReportAck.scores:type_name -> forestall.v1.EndpointScore
-	118, // 118: forestall.v1.ReportAck.near:type_name -> forestall.v1.NearShares
-	115, // 119: forestall.v1.ReportAck.hand_overs:type_name -> forestall.v1.HandOver
-	117, // 120: forestall.v1.ValidEpochs.epochs:type_name -> forestall.v1.ValidEpoch
-	136, // 121: forestall.v1.ValidEpoch.ttl:type_name -> google.protobuf.Duration
-	134, // 122: forestall.v1.NearShares.shares:type_name -> forestall.v1.NearShares.SharesEntry
-	174, // 123: forestall.v1.RenewRequest.watchdog:type_name -> forestall.v1.WatchdogRequest
-	136, // 124: forestall.v1.RenewResponse.ttl:type_name -> google.protobuf.Duration
-	110, // 125: forestall.v1.RenewResponse.members:type_name -> forestall.v1.Member
-	175, // 126: forestall.v1.RenewResponse.watchdog:type_name -> forestall.v1.WatchdogResponse
-	136, // 127: forestall.v1.PromiseRequest.ttl:type_name -> google.protobuf.Duration
-	136, // 128: forestall.v1.StandsResponse.left:type_name -> google.protobuf.Duration
-	5,   // 129: forestall.v1.ControlPlane.GetStatus:input_type -> forestall.v1.GetStatusRequest
-	8,   // 130: forestall.v1.ControlPlane.ListEnvironments:input_type -> forestall.v1.ListEnvironmentsRequest
-	10,  // 131: forestall.v1.ControlPlane.ApplyEnvironment:input_type -> forestall.v1.ApplyEnvironmentRequest
-	12,  // 132: forestall.v1.ControlPlane.DeleteEnvironment:input_type -> forestall.v1.DeleteEnvironmentRequest
-	14,  // 133: forestall.v1.ControlPlane.ListGroups:input_type -> forestall.v1.ListGroupsRequest
-	16,  // 134: forestall.v1.ControlPlane.GetGroup:input_type -> forestall.v1.GetGroupRequest
-	18,  // 135: forestall.v1.ControlPlane.ApplyGroup:input_type -> forestall.v1.ApplyGroupRequest
-	20,  // 136: forestall.v1.ControlPlane.DeleteGroup:input_type -> forestall.v1.DeleteGroupRequest
-	22,  // 137: forestall.v1.ControlPlane.StartOperation:input_type -> forestall.v1.StartOperationRequest
-	24,  // 138: forestall.v1.ControlPlane.ListOperations:input_type -> forestall.v1.ListOperationsRequest
-	26,  // 139: forestall.v1.ControlPlane.GetOperation:input_type -> forestall.v1.GetOperationRequest
-	28,  // 140: forestall.v1.ControlPlane.ApproveOperation:input_type -> forestall.v1.ApproveOperationRequest
-	30,  // 141: forestall.v1.ControlPlane.PauseOperation:input_type -> forestall.v1.PauseOperationRequest
-	32,  // 142: forestall.v1.ControlPlane.CancelOperation:input_type -> forestall.v1.CancelOperationRequest
-	34,  // 143: forestall.v1.ControlPlane.MarkOutcome:input_type -> forestall.v1.MarkOutcomeRequest
-	36,  // 144: forestall.v1.ControlPlane.ListModels:input_type -> forestall.v1.ListModelsRequest
-	38,  // 145: forestall.v1.ControlPlane.GetModel:input_type -> forestall.v1.GetModelRequest
-	40,  // 146: forestall.v1.ControlPlane.AddModel:input_type -> forestall.v1.AddModelRequest
-	42,  // 147: forestall.v1.ControlPlane.PromoteModel:input_type -> forestall.v1.PromoteModelRequest
-	44,  // 148: forestall.v1.ControlPlane.DemoteModel:input_type -> forestall.v1.DemoteModelRequest
-	46,  // 149: forestall.v1.ControlPlane.ListResources:input_type -> forestall.v1.ListResourcesRequest
-	48,  // 150: forestall.v1.ControlPlane.GetResource:input_type -> forestall.v1.GetResourceRequest
-	50,  // 151: forestall.v1.ControlPlane.ListNodes:input_type -> forestall.v1.ListNodesRequest
-	52,  // 152: forestall.v1.ControlPlane.GetNode:input_type -> forestall.v1.GetNodeRequest
-	54,  // 153: forestall.v1.ControlPlane.RemoveNode:input_type -> forestall.v1.RemoveNodeRequest
-	56,  // 154: forestall.v1.ControlPlane.ListServers:input_type -> forestall.v1.ListServersRequest
-	58,  // 155: forestall.v1.ControlPlane.RemoveServer:input_type -> forestall.v1.RemoveServerRequest
-	60,  // 156: forestall.v1.ControlPlane.TransferLeadership:input_type -> forestall.v1.TransferLeadershipRequest
-	62,  // 157: forestall.v1.ControlPlane.Plan:input_type -> forestall.v1.PlanRequest
-	64,  // 158: forestall.v1.ControlPlane.Explain:input_type -> forestall.v1.ExplainRequest
-	66,  // 159: forestall.v1.ControlPlane.ListDecisions:input_type -> forestall.v1.ListDecisionsRequest
-	68,  // 160: forestall.v1.ControlPlane.ListHolds:input_type -> forestall.v1.ListHoldsRequest
-	70,  // 161: forestall.v1.ControlPlane.SetHold:input_type -> forestall.v1.SetHoldRequest
-	72,  // 162: forestall.v1.ControlPlane.LiftHold:input_type -> forestall.v1.LiftHoldRequest
-	74,  // 163: forestall.v1.ControlPlane.ClearStorm:input_type -> forestall.v1.ClearStormRequest
-	76,  // 164: forestall.v1.ControlPlane.CreateToken:input_type -> forestall.v1.CreateTokenRequest
-	78,  // 165: forestall.v1.ControlPlane.ListTokens:input_type -> forestall.v1.ListTokensRequest
-	80,  // 166: forestall.v1.ControlPlane.RevokeToken:input_type -> forestall.v1.RevokeTokenRequest
-	95,  // 167: forestall.v1.ControlPlane.ListEvents:input_type -> forestall.v1.ListEventsRequest
-	82,  // 168: forestall.v1.ControlPlane.SaveSnapshot:input_type -> forestall.v1.SaveSnapshotRequest
-	84,  // 169: forestall.v1.ControlPlane.StageSnapshot:input_type -> forestall.v1.StageSnapshotRequest
-	86,  // 170: forestall.v1.ControlPlane.RestoreSnapshot:input_type -> forestall.v1.RestoreSnapshotRequest
-	90,  // 171: forestall.v1.ControlPlane.AcceptGroup:input_type -> forestall.v1.AcceptGroupRequest
-	93,  // 172: forestall.v1.ControlPlane.WaiveNode:input_type -> forestall.v1.WaiveNodeRequest
-	97,  // 173: forestall.v1.ControlPlane.Watch:input_type -> forestall.v1.WatchRequest
-	99,  // 174: forestall.v1.Enrollment.Enroll:input_type -> forestall.v1.EnrollRequest
-	101, // 175: forestall.v1.AgentLink.Connect:input_type -> forestall.v1.ConnectRequest
-	121, // 176: forestall.v1.AgentLink.Renew:input_type -> forestall.v1.RenewRequest
-	123, // 177: forestall.v1.AgentPeer.Promise:input_type -> forestall.v1.PromiseRequest
-	125, // 178: forestall.v1.AgentPeer.Acquit:input_type -> forestall.v1.AcquitRequest
-	129, // 179: forestall.v1.AgentPeer.Stands:input_type -> forestall.v1.StandsRequest
-	127, // 180: forestall.v1.AgentPeer.BreakGlass:input_type -> forestall.v1.BreakGlassRequest
-	3,   // 181: forestall.v1.AgentPeer.GetReplication:input_type -> forestall.v1.GetReplicationRequest
-	176, // 182: forestall.v1.AgentPeer.ReleaseWatchdog:input_type -> forestall.v1.ReleaseWatchdogRequest
-	1,   // 183: forestall.v1.AgentPeer.GetMetrics:input_type -> forestall.v1.GetMetricsRequest
-	6,   // 184: forestall.v1.ControlPlane.GetStatus:output_type -> forestall.v1.GetStatusResponse
-	9,   // 185: forestall.v1.ControlPlane.ListEnvironments:output_type -> forestall.v1.ListEnvironmentsResponse
-	11,  // 186: forestall.v1.ControlPlane.ApplyEnvironment:output_type -> forestall.v1.ApplyEnvironmentResponse
-	13,  // 187: forestall.v1.ControlPlane.DeleteEnvironment:output_type -> forestall.v1.DeleteEnvironmentResponse
-	15,  // 188: forestall.v1.ControlPlane.ListGroups:output_type -> forestall.v1.ListGroupsResponse
-	17,  // 189: forestall.v1.ControlPlane.GetGroup:output_type -> forestall.v1.GetGroupResponse
-	19,  // 190: forestall.v1.ControlPlane.ApplyGroup:output_type -> forestall.v1.ApplyGroupResponse
-	21,  // 191: forestall.v1.ControlPlane.DeleteGroup:output_type -> forestall.v1.DeleteGroupResponse
-	23,  // 192: forestall.v1.ControlPlane.StartOperation:output_type -> forestall.v1.StartOperationResponse
-	25,  // 193: forestall.v1.ControlPlane.ListOperations:output_type -> forestall.v1.ListOperationsResponse
-	27,  // 194: forestall.v1.ControlPlane.GetOperation:output_type -> forestall.v1.GetOperationResponse
-	29,  // 195: forestall.v1.ControlPlane.ApproveOperation:output_type -> forestall.v1.ApproveOperationResponse
-	31,  // 196: forestall.v1.ControlPlane.PauseOperation:output_type -> forestall.v1.PauseOperationResponse
-	33,  // 197: forestall.v1.ControlPlane.CancelOperation:output_type -> forestall.v1.CancelOperationResponse
-	35,  // 198: forestall.v1.ControlPlane.MarkOutcome:output_type -> forestall.v1.MarkOutcomeResponse
-	37,  // 199: forestall.v1.ControlPlane.ListModels:output_type -> forestall.v1.ListModelsResponse
-	39,  // 200: forestall.v1.ControlPlane.GetModel:output_type -> forestall.v1.GetModelResponse
-	41,  // 201: forestall.v1.ControlPlane.AddModel:output_type -> forestall.v1.AddModelResponse
-	43,  // 202: forestall.v1.ControlPlane.PromoteModel:output_type -> forestall.v1.PromoteModelResponse
-	45,  // 203: forestall.v1.ControlPlane.DemoteModel:output_type -> forestall.v1.DemoteModelResponse
-	47,  // 204: forestall.v1.ControlPlane.ListResources:output_type -> forestall.v1.ListResourcesResponse
-	49,  // 205: forestall.v1.ControlPlane.GetResource:output_type -> forestall.v1.GetResourceResponse
-	51,  // 206: forestall.v1.ControlPlane.ListNodes:output_type -> forestall.v1.ListNodesResponse
-	53,  // 207: forestall.v1.ControlPlane.GetNode:output_type -> forestall.v1.GetNodeResponse
-	55,  // 208: forestall.v1.ControlPlane.RemoveNode:output_type -> forestall.v1.RemoveNodeResponse
-	57,  // 209: forestall.v1.ControlPlane.ListServers:output_type -> forestall.v1.ListServersResponse
-	59,  // 210: forestall.v1.ControlPlane.RemoveServer:output_type -> forestall.v1.RemoveServerResponse
-	61,  // 211: forestall.v1.ControlPlane.TransferLeadership:output_type -> forestall.v1.TransferLeadershipResponse
-	63,  // 212: forestall.v1.ControlPlane.Plan:output_type -> forestall.v1.PlanResponse
-	65,  // 213: forestall.v1.ControlPlane.Explain:output_type -> forestall.v1.ExplainResponse
-	67,  // 214: forestall.v1.ControlPlane.ListDecisions:output_type -> forestall.v1.ListDecisionsResponse
-	69,  // 215: forestall.v1.ControlPlane.ListHolds:output_type -> forestall.v1.ListHoldsResponse
-	71,  // 216: forestall.v1.ControlPlane.SetHold:output_type -> forestall.v1.SetHoldResponse
-	73,  // 217: forestall.v1.ControlPlane.LiftHold:output_type -> forestall.v1.LiftHoldResponse
-	75,  // 218: forestall.v1.ControlPlane.ClearStorm:output_type -> forestall.v1.ClearStormResponse
-	77,  // 219: forestall.v1.ControlPlane.CreateToken:output_type -> forestall.v1.CreateTokenResponse
-	79,  // 220: forestall.v1.ControlPlane.ListTokens:output_type -> forestall.v1.ListTokensResponse
-	81,  // 221: forestall.v1.ControlPlane.RevokeToken:output_type -> forestall.v1.RevokeTokenResponse
-	96,  // 222: forestall.v1.ControlPlane.ListEvents:output_type -> forestall.v1.ListEventsResponse
-	83,  // 223: forestall.v1.ControlPlane.SaveSnapshot:output_type -> forestall.v1.SaveSnapshotResponse
-	85,  // 224: forestall.v1.ControlPlane.StageSnapshot:output_type -> forestall.v1.StageSnapshotResponse
-	87,  // 225: forestall.v1.ControlPlane.RestoreSnapshot:output_type -> forestall.v1.RestoreSnapshotResponse
-	91,  // 226: forestall.v1.ControlPlane.AcceptGroup:output_type -> forestall.v1.AcceptGroupResponse
-	94,  // 227: forestall.v1.ControlPlane.WaiveNode:output_type -> forestall.v1.WaiveNodeResponse
-	98,  // 228: forestall.v1.ControlPlane.Watch:output_type -> forestall.v1.WatchResponse
-	100, // 229: forestall.v1.Enrollment.Enroll:output_type -> forestall.v1.EnrollResponse
-	107, // 230: forestall.v1.AgentLink.Connect:output_type -> forestall.v1.ConnectResponse
-	122, // 231: forestall.v1.AgentLink.Renew:output_type -> forestall.v1.RenewResponse
-	124, // 232: forestall.v1.AgentPeer.Promise:output_type -> forestall.v1.PromiseResponse
-	126, // 233: forestall.v1.AgentPeer.Acquit:output_type -> forestall.v1.AcquitResponse
-	130, // 234: forestall.v1.AgentPeer.Stands:output_type -> forestall.v1.StandsResponse
-	128, // 235: forestall.v1.AgentPeer.BreakGlass:output_type -> forestall.v1.BreakGlassResponse
-	4,   // 236: forestall.v1.AgentPeer.GetReplication:output_type -> forestall.v1.GetReplicationResponse
-	177, // 237: forestall.v1.AgentPeer.ReleaseWatchdog:output_type -> forestall.v1.ReleaseWatchdogResponse
-	2,   // 238: forestall.v1.AgentPeer.GetMetrics:output_type -> forestall.v1.GetMetricsResponse
-	184, // [184:239] is the sub-list for method output_type
-	129, // [129:184] is the sub-list for method input_type
-	129, // [129:129] is the sub-list for extension type_name
-	129, // [129:129] is the sub-list for extension extendee
-	0,   // [0:129] is the sub-list for field type_name
+	134, // 84: forestall.v1.Hello.labels:type_name -> forestall.v1.Hello.LabelsEntry
+	150, // 85: forestall.v1.Holding.resource:type_name -> forestall.v1.Resource
+	141, // 86: forestall.v1.Report.at:type_name -> google.protobuf.Timestamp
+	157, // 87: forestall.v1.Report.evidence:type_name -> forestall.v1.Evidence
+	136, // 88: forestall.v1.Report.observed:type_name -> forestall.v1.Observed
+	165, // 89: forestall.v1.Report.routers:type_name -> forestall.v1.RouterStatus
+	166, // 90: forestall.v1.Report.host:type_name -> forestall.v1.HostReport
+	167, // 91: forestall.v1.Report.forecasts:type_name -> forestall.v1.ForecastReport
+	168, // 92: forestall.v1.Report.usage:type_name -> forestall.v1.NodeUsage
+	169, // 93: forestall.v1.Report.heartbeat:type_name -> forestall.v1.Heartbeat
+	170, // 94: forestall.v1.Report.route_summary:type_name -> forestall.v1.RouteSummary
+	169, // 95: forestall.v1.Report.cross_site_heartbeat:type_name -> forestall.v1.Heartbeat
+	105, // 96: forestall.v1.Report.failed_checks:type_name -> forestall.v1.FailedCheck
+	137, // 97: forestall.v1.TaskUpdate.took:type_name -> google.protobuf.Duration
+	171, // 98: forestall.v1.TaskUpdate.position:type_name -> forestall.v1.Position
+	107, // 99: forestall.v1.TaskUpdate.takeover:type_name -> forestall.v1.TakeoverFindings
+	109, // 100: forestall.v1.ConnectResponse.assignment:type_name -> forestall.v1.Assignment
+	114, // 101: forestall.v1.ConnectResponse.task:type_name -> forestall.v1.Task
+	115, // 102: forestall.v1.ConnectResponse.ack:type_name -> forestall.v1.ReportAck
+	121, // 103: forestall.v1.ConnectResponse.redirect:type_name -> forestall.v1.Redirect
+	109, // 104: forestall.v1.ConnectResponse.cross_site:type_name -> forestall.v1.Assignment
+	117, // 105: forestall.v1.ConnectResponse.valid_epochs:type_name -> forestall.v1.ValidEpochs
+	113, // 106: forestall.v1.Assignment.resources:type_name -> forestall.v1.AssignedResource
+	172, // 107: forestall.v1.Assignment.routes:type_name -> forestall.v1.Route
+	137, // 108: forestall.v1.Assignment.evidence_ttl:type_name -> google.protobuf.Duration
+	111, // 109: forestall.v1.Assignment.members:type_name -> forestall.v1.Member
+	110, // 110: forestall.v1.Assignment.avoided:type_name -> forestall.v1.AvoidedEndpoint
+	112, // 111: forestall.v1.Member.copies:type_name -> forestall.v1.DatabaseCopy
+	150, // 112: forestall.v1.AssignedResource.resource:type_name -> forestall.v1.Resource
+	137, // 113: forestall.v1.Task.timeout:type_name -> google.protobuf.Duration
+	171, // 114: forestall.v1.Task.min_position:type_name -> forestall.v1.Position
+	173, // 115: forestall.v1.Task.sync:type_name -> forestall.v1.Synchrony
+	174, // 116: forestall.v1.Task.vm:type_name -> forestall.v1.VMTask
+	152, // 117: forestall.v1.Task.target:type_name -> forestall.v1.RestoreTarget
+	120, // 118: forestall.v1.ReportAck.scores:type_name -> forestall.v1.EndpointScore
+	119, // 119: forestall.v1.ReportAck.near:type_name -> forestall.v1.NearShares
+	116, // 120: forestall.v1.ReportAck.hand_overs:type_name -> forestall.v1.HandOver
+	118, // 121: forestall.v1.ValidEpochs.epochs:type_name -> forestall.v1.ValidEpoch
+	137, // 122: forestall.v1.ValidEpoch.ttl:type_name -> google.protobuf.Duration
+	135, // 123: forestall.v1.NearShares.shares:type_name -> forestall.v1.NearShares.SharesEntry
+	175, // 124: forestall.v1.RenewRequest.watchdog:type_name -> forestall.v1.WatchdogRequest
+	137, // 125: forestall.v1.RenewResponse.ttl:type_name -> google.protobuf.Duration
+	111, // 126: forestall.v1.RenewResponse.members:type_name -> forestall.v1.Member
+	176, // 127: forestall.v1.RenewResponse.watchdog:type_name -> forestall.v1.WatchdogResponse
+	137, // 128: forestall.v1.PromiseRequest.ttl:type_name -> google.protobuf.Duration
+	137, // 129: forestall.v1.StandsResponse.left:type_name -> google.protobuf.Duration
+	5,   // 130: forestall.v1.ControlPlane.GetStatus:input_type -> forestall.v1.GetStatusRequest
+	8,   // 131: forestall.v1.ControlPlane.ListEnvironments:input_type -> forestall.v1.ListEnvironmentsRequest
+	10,  // 132: forestall.v1.ControlPlane.ApplyEnvironment:input_type -> forestall.v1.ApplyEnvironmentRequest
+	12,  // 133: forestall.v1.ControlPlane.DeleteEnvironment:input_type -> forestall.v1.DeleteEnvironmentRequest
+	14,  // 134: forestall.v1.ControlPlane.ListGroups:input_type -> forestall.v1.ListGroupsRequest
+	16,  // 135: forestall.v1.ControlPlane.GetGroup:input_type -> forestall.v1.GetGroupRequest
+	18,  // 136: forestall.v1.ControlPlane.ApplyGroup:input_type -> forestall.v1.ApplyGroupRequest
+	20,  // 137: forestall.v1.ControlPlane.DeleteGroup:input_type -> forestall.v1.DeleteGroupRequest
+	22,  // 138: forestall.v1.ControlPlane.StartOperation:input_type -> forestall.v1.StartOperationRequest
+	24,  // 139: forestall.v1.ControlPlane.ListOperations:input_type -> forestall.v1.ListOperationsRequest
+	26,  // 140: forestall.v1.ControlPlane.GetOperation:input_type -> forestall.v1.GetOperationRequest
+	28,  // 141: forestall.v1.ControlPlane.ApproveOperation:input_type -> forestall.v1.ApproveOperationRequest
+	30,  // 142: forestall.v1.ControlPlane.PauseOperation:input_type -> forestall.v1.PauseOperationRequest
+	32,  // 143: forestall.v1.ControlPlane.CancelOperation:input_type -> forestall.v1.CancelOperationRequest
+	34,  // 144: forestall.v1.ControlPlane.MarkOutcome:input_type -> forestall.v1.MarkOutcomeRequest
+	36,  // 145: forestall.v1.ControlPlane.ListModels:input_type -> forestall.v1.ListModelsRequest
+	38,  // 146: forestall.v1.ControlPlane.GetModel:input_type -> forestall.v1.GetModelRequest
+	40,  // 147: forestall.v1.ControlPlane.AddModel:input_type -> forestall.v1.AddModelRequest
+	42,  // 148: forestall.v1.ControlPlane.PromoteModel:input_type -> forestall.v1.PromoteModelRequest
+	44,  // 149: forestall.v1.ControlPlane.DemoteModel:input_type -> forestall.v1.DemoteModelRequest
+	46,  // 150: forestall.v1.ControlPlane.ListResources:input_type -> forestall.v1.ListResourcesRequest
+	48,  // 151: forestall.v1.ControlPlane.GetResource:input_type -> forestall.v1.GetResourceRequest
+	50,  // 152: forestall.v1.ControlPlane.ListNodes:input_type -> forestall.v1.ListNodesRequest
+	52,  // 153: forestall.v1.ControlPlane.GetNode:input_type -> forestall.v1.GetNodeRequest
+	54,  // 154: forestall.v1.ControlPlane.RemoveNode:input_type -> forestall.v1.RemoveNodeRequest
+	56,  // 155: forestall.v1.ControlPlane.ListServers:input_type -> forestall.v1.ListServersRequest
+	58,  // 156: forestall.v1.ControlPlane.RemoveServer:input_type -> forestall.v1.RemoveServerRequest
+	60,  // 157: forestall.v1.ControlPlane.TransferLeadership:input_type -> forestall.v1.TransferLeadershipRequest
+	62,  // 158: forestall.v1.ControlPlane.Plan:input_type -> forestall.v1.PlanRequest
+	64,  // 159: forestall.v1.ControlPlane.Explain:input_type -> forestall.v1.ExplainRequest
+	66,  // 160: forestall.v1.ControlPlane.ListDecisions:input_type -> forestall.v1.ListDecisionsRequest
+	68,  // 161: forestall.v1.ControlPlane.ListHolds:input_type -> forestall.v1.ListHoldsRequest
+	70,  // 162: forestall.v1.ControlPlane.SetHold:input_type -> forestall.v1.SetHoldRequest
+	72,  // 163: forestall.v1.ControlPlane.LiftHold:input_type -> forestall.v1.LiftHoldRequest
+	74,  // 164: forestall.v1.ControlPlane.ClearStorm:input_type -> forestall.v1.ClearStormRequest
+	76,  // 165: forestall.v1.ControlPlane.CreateToken:input_type -> forestall.v1.CreateTokenRequest
+	78,  // 166: forestall.v1.ControlPlane.ListTokens:input_type -> forestall.v1.ListTokensRequest
+	80,  // 167: forestall.v1.ControlPlane.RevokeToken:input_type -> forestall.v1.RevokeTokenRequest
+	95,  // 168: forestall.v1.ControlPlane.ListEvents:input_type -> forestall.v1.ListEventsRequest
+	82,  // 169: forestall.v1.ControlPlane.SaveSnapshot:input_type -> forestall.v1.SaveSnapshotRequest
+	84,  // 170: forestall.v1.ControlPlane.StageSnapshot:input_type -> forestall.v1.StageSnapshotRequest
+	86,  // 171: forestall.v1.ControlPlane.RestoreSnapshot:input_type -> forestall.v1.RestoreSnapshotRequest
+	90,  // 172: forestall.v1.ControlPlane.AcceptGroup:input_type -> forestall.v1.AcceptGroupRequest
+	93,  // 173: forestall.v1.ControlPlane.WaiveNode:input_type -> forestall.v1.WaiveNodeRequest
+	97,  // 174: forestall.v1.ControlPlane.Watch:input_type -> forestall.v1.WatchRequest
+	99,  // 175: forestall.v1.Enrollment.Enroll:input_type -> forestall.v1.EnrollRequest
+	101, // 176: forestall.v1.AgentLink.Connect:input_type -> forestall.v1.ConnectRequest
+	122, // 177: forestall.v1.AgentLink.Renew:input_type -> forestall.v1.RenewRequest
+	124, // 178: forestall.v1.AgentPeer.Promise:input_type -> forestall.v1.PromiseRequest
+	126, // 179: forestall.v1.AgentPeer.Acquit:input_type -> forestall.v1.AcquitRequest
+	130, // 180: forestall.v1.AgentPeer.Stands:input_type -> forestall.v1.StandsRequest
+	128, // 181: forestall.v1.AgentPeer.BreakGlass:input_type -> forestall.v1.BreakGlassRequest
+	3,   // 182: forestall.v1.AgentPeer.GetReplication:input_type -> forestall.v1.GetReplicationRequest
+	177, // 183: forestall.v1.AgentPeer.ReleaseWatchdog:input_type -> forestall.v1.ReleaseWatchdogRequest
+	1,   // 184: forestall.v1.AgentPeer.GetMetrics:input_type -> forestall.v1.GetMetricsRequest
+	6,   // 185: forestall.v1.ControlPlane.GetStatus:output_type -> forestall.v1.GetStatusResponse
+	9,   // 186: forestall.v1.ControlPlane.ListEnvironments:output_type -> forestall.v1.ListEnvironmentsResponse
+	11,  // 187: forestall.v1.ControlPlane.ApplyEnvironment:output_type -> forestall.v1.ApplyEnvironmentResponse
+	13,  // 188: forestall.v1.ControlPlane.DeleteEnvironment:output_type -> forestall.v1.DeleteEnvironmentResponse
+	15,  // 189: forestall.v1.ControlPlane.ListGroups:output_type -> forestall.v1.ListGroupsResponse
+	17,  // 190: forestall.v1.ControlPlane.GetGroup:output_type -> forestall.v1.GetGroupResponse
+	19,  // 191: forestall.v1.ControlPlane.ApplyGroup:output_type -> forestall.v1.ApplyGroupResponse
+	21,  // 192: forestall.v1.ControlPlane.DeleteGroup:output_type -> forestall.v1.DeleteGroupResponse
+	23,  // 193: forestall.v1.ControlPlane.StartOperation:output_type -> forestall.v1.StartOperationResponse
+	25,  // 194: forestall.v1.ControlPlane.ListOperations:output_type -> forestall.v1.ListOperationsResponse
+	27,  // 195: forestall.v1.ControlPlane.GetOperation:output_type -> forestall.v1.GetOperationResponse
+	29,  // 196: forestall.v1.ControlPlane.ApproveOperation:output_type -> forestall.v1.ApproveOperationResponse
+	31,  // 197: forestall.v1.ControlPlane.PauseOperation:output_type -> forestall.v1.PauseOperationResponse
+	33,  // 198: forestall.v1.ControlPlane.CancelOperation:output_type -> forestall.v1.CancelOperationResponse
+	35,  // 199: forestall.v1.ControlPlane.MarkOutcome:output_type -> forestall.v1.MarkOutcomeResponse
+	37,  // 200: forestall.v1.ControlPlane.ListModels:output_type -> forestall.v1.ListModelsResponse
+	39,  // 201: forestall.v1.ControlPlane.GetModel:output_type -> forestall.v1.GetModelResponse
+	41,  // 202: forestall.v1.ControlPlane.AddModel:output_type -> forestall.v1.AddModelResponse
+	43,  // 203: forestall.v1.ControlPlane.PromoteModel:output_type -> forestall.v1.PromoteModelResponse
+	45,  // 204: forestall.v1.ControlPlane.DemoteModel:output_type -> forestall.v1.DemoteModelResponse
+	47,  // 205: forestall.v1.ControlPlane.ListResources:output_type -> forestall.v1.ListResourcesResponse
+	49,  // 206: forestall.v1.ControlPlane.GetResource:output_type -> forestall.v1.GetResourceResponse
+	51,  // 207: forestall.v1.ControlPlane.ListNodes:output_type -> forestall.v1.ListNodesResponse
+	53,  // 208: forestall.v1.ControlPlane.GetNode:output_type -> forestall.v1.GetNodeResponse
+	55,  // 209: forestall.v1.ControlPlane.RemoveNode:output_type -> forestall.v1.RemoveNodeResponse
+	57,  // 210: forestall.v1.ControlPlane.ListServers:output_type -> forestall.v1.ListServersResponse
+	59,  // 211: forestall.v1.ControlPlane.RemoveServer:output_type -> forestall.v1.RemoveServerResponse
+	61,  // 212: forestall.v1.ControlPlane.TransferLeadership:output_type -> forestall.v1.TransferLeadershipResponse
+	63,  // 213: forestall.v1.ControlPlane.Plan:output_type -> forestall.v1.PlanResponse
+	65,  // 214: forestall.v1.ControlPlane.Explain:output_type -> forestall.v1.ExplainResponse
+	67,  // 215: forestall.v1.ControlPlane.ListDecisions:output_type -> forestall.v1.ListDecisionsResponse
+	69,  // 216: forestall.v1.ControlPlane.ListHolds:output_type -> forestall.v1.ListHoldsResponse
+	71,  // 217: forestall.v1.ControlPlane.SetHold:output_type -> forestall.v1.SetHoldResponse
+	73,  // 218: forestall.v1.ControlPlane.LiftHold:output_type -> forestall.v1.LiftHoldResponse
+	75,  // 219: forestall.v1.ControlPlane.ClearStorm:output_type -> forestall.v1.ClearStormResponse
+	77,  // 220: forestall.v1.ControlPlane.CreateToken:output_type -> forestall.v1.CreateTokenResponse
+	79,  // 221: forestall.v1.ControlPlane.ListTokens:output_type -> forestall.v1.ListTokensResponse
+	81,  // 222: forestall.v1.ControlPlane.RevokeToken:output_type -> forestall.v1.RevokeTokenResponse
+	96,  // 223: forestall.v1.ControlPlane.ListEvents:output_type -> forestall.v1.ListEventsResponse
+	83,  // 224: forestall.v1.ControlPlane.SaveSnapshot:output_type -> forestall.v1.SaveSnapshotResponse
+	85,  // 225: forestall.v1.ControlPlane.StageSnapshot:output_type -> forestall.v1.StageSnapshotResponse
+	87,  // 226: forestall.v1.ControlPlane.RestoreSnapshot:output_type -> forestall.v1.RestoreSnapshotResponse
+	91,  // 227: forestall.v1.ControlPlane.AcceptGroup:output_type -> forestall.v1.AcceptGroupResponse
+	94,  // 228: forestall.v1.ControlPlane.WaiveNode:output_type -> forestall.v1.WaiveNodeResponse
+	98,  // 229: forestall.v1.ControlPlane.Watch:output_type -> forestall.v1.WatchResponse
+	100, // 230: forestall.v1.Enrollment.Enroll:output_type -> forestall.v1.EnrollResponse
+	108, // 231: forestall.v1.AgentLink.Connect:output_type -> forestall.v1.ConnectResponse
+	123, // 232: forestall.v1.AgentLink.Renew:output_type -> forestall.v1.RenewResponse
+	125, // 233: forestall.v1.AgentPeer.Promise:output_type -> forestall.v1.PromiseResponse
+	127, // 234: forestall.v1.AgentPeer.Acquit:output_type -> forestall.v1.AcquitResponse
+	131, // 235: forestall.v1.AgentPeer.Stands:output_type -> forestall.v1.StandsResponse
+	129, // 236: forestall.v1.AgentPeer.BreakGlass:output_type -> forestall.v1.BreakGlassResponse
+	4,   // 237: forestall.v1.AgentPeer.GetReplication:output_type -> forestall.v1.GetReplicationResponse
+	178, // 238: forestall.v1.AgentPeer.ReleaseWatchdog:output_type -> forestall.v1.ReleaseWatchdogResponse
+	2,   // 239: forestall.v1.AgentPeer.GetMetrics:output_type -> forestall.v1.GetMetricsResponse
+	185, // [185:240] is the sub-list for method output_type
+	130, // [130:185] is the sub-list for method input_type
+	130, // [130:130] is the sub-list for extension type_name
+	130, // [130:130] is the sub-list for extension extendee
+	0,   // [0:130] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_forestall_proto_init() }
@@ -10157,7 +10224,7 @@ func file_forestall_v1_forestall_proto_init() {
 		(*ConnectRequest_Report)(nil),
 		(*ConnectRequest_Task)(nil),
 	}
-	file_forestall_v1_forestall_proto_msgTypes[106].OneofWrappers = []any{
+	file_forestall_v1_forestall_proto_msgTypes[107].OneofWrappers = []any{
 		(*ConnectResponse_Assignment)(nil),
 		(*ConnectResponse_Task)(nil),
 		(*ConnectResponse_Ack)(nil),
@@ -10171,7 +10238,7 @@ func file_forestall_v1_forestall_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forestall_v1_forestall_proto_rawDesc), len(file_forestall_v1_forestall_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   134,
+			NumMessages:   135,
 			NumExtensions: 0,
 			NumServices:   4,
 		},

@@ -85,6 +85,7 @@ type Store struct {
 	parsed         map[string]*consolidate.Shadow // decoded learned models by version; nil if one is unreadable
 
 	prerequisites scheduler.Prerequisites
+	failedChecks  map[forestall.GroupID][]scheduler.TakeoverTarget // index of node.failedChecks
 }
 
 type node struct {
@@ -96,6 +97,7 @@ type node struct {
 	ended                  time.Time // when its last stream ended; zero while one is open
 	refusal                Refusal
 	shutdown               shutdown
+	failedChecks           []FailedCheck
 	fenceAgent, fenceError string
 	fenceUsable            bool
 	watchdog               Watchdog
@@ -218,6 +220,7 @@ func (s *Store) clear() {
 	s.scorers = map[string]*consolidate.Scorer{}
 	s.trails = map[forestall.ResourceID]trail{}
 	s.parsed = map[string]*consolidate.Shadow{}
+	s.failedChecks = map[forestall.GroupID][]scheduler.TakeoverTarget{}
 	s.since, s.prerequisites = time.Time{}, nil
 }
 

@@ -36,7 +36,7 @@ type TakeoverTarget struct {
 type TakeoverCheck struct {
 	TakeoverTarget
 	forestall.TakeoverFindings
-	At time.Time `json:"-"` // zero if the agent cannot run checks
+	At time.Time `json:"-"` // zero if the agent cannot run checks, or ran this one for an earlier leader
 }
 
 // In each environment, nodes are checked until enoughTargets have passed, but at most maxTargets.

@@ -1,6 +1,7 @@
 package bubble
 
 import (
+	"context"
 	"slices"
 	"strings"
 	"testing"
@@ -8,7 +9,9 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/server"
 )
 
@@ -65,6 +68,91 @@ func TestTakeoverCheckDeterminesProtectionAndDestination(t *testing.T) {
 		c.Leader().Crash(true)
 		c.On("east-1").Crash(false)
 		awaitServingOn(c, "west-2")
+	})
+}
+
+// slowChecker is a driver whose takeover checks take longer than the detection of a failure.
+type slowChecker struct {
+	drivers.Driver
+	drivers.Migrator
+	findings forestall.TakeoverFindings
+}
+
+func (d slowChecker) CheckTakeover(ctx context.Context, _ drivers.Ref) forestall.TakeoverFindings {
+	select {
+	case <-ctx.Done():
+	case <-time.After(12 * time.Second):
+	}
+	return d.findings
+}
+
+func TestNewLeaderAvoidsDestinationThatFailedItsCheck(t *testing.T) {
+	t.Parallel()
+	vm := forestall.GroupSpec{
+		Schema: forestall.SchemaGroup, ID: "shop", Kind: forestall.VM, Driver: "libvirt", Home: "east", Policy: forestall.Policy{Autonomy: forestall.Auto},
+		Libvirt: &forestall.LibvirtSpec{Image: "/images/guest.qcow2", Storage: forestall.StorageShared},
+	}
+	for name, tc := range map[string]struct {
+		spec          forestall.GroupSpec
+		blocked, want forestall.NodeID
+	}{
+		"standby": {withStandbys(2), "west-1", "west-2"},
+		"VM":      {vm, "east-2", "east-3"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				f := startFleet(t, layout{
+					environments: []string{"east", "west"}, hostsEach: 3, threeServers: true, fenced: map[string]bool{"east-1": true},
+					groups: []groupPlan{{GroupSpec: tc.spec}},
+					agentParts: func(a *Agent, parts *agent.Parts) {
+						inner := parts.Drivers[tc.spec.Driver]
+						d := slowChecker{Driver: inner, Migrator: inner.(drivers.Migrator)}
+						if a.Node == tc.blocked {
+							d.findings = missingProgram
+						}
+						parts.Drivers[tc.spec.Driver] = d
+					},
+				})
+				time.Sleep(time.Minute)
+				awaitServingOn(f.Cluster, "east-1")
+				awaitLevels(f.Cluster, "shop", "protected", "")
+				former := f.Leader()
+				f.alter(func() { f.named[string(former.ID)].unpowered++; f.named["east-1"].unpowered++ })
+				f.Until(time.Minute, "a failover to "+string(tc.want), func() bool {
+					f.powerOffRequests()
+					return slices.ContainsFunc(f.State().ResourcesOn(tc.want), forestall.Resource.IsActive)
+				})
+			})
+		})
+	}
+}
+
+func TestNewFederationLeaderLearnsOfFailedCheck(t *testing.T) {
+	withSites(t, 1, func(t *testing.T, s *sites) {
+		s.west.cfg.AgentParts = func(a *Agent, parts *agent.Parts) {
+			parts.Drivers["postgres"] = slowChecker{Driver: a.Driver, findings: missingProgram}
+		}
+		s.west.must(s.west.On("west-1").Stop())
+		s.west.On("west-1").Start()
+		s.federate(true)
+		db := crossSite(0, "west.main")
+		db.Policy.AutonomyFor = map[forestall.OperationKind]forestall.Autonomy{forestall.Failover: forestall.Auto}
+		s.east.Apply(db)
+		s.untilProtected(1)
+		awaitReason := func(want string) {
+			s.until(time.Minute, want, func() bool {
+				time.Sleep(time.Second)
+				r, _ := Try(s.east, s.east.API.GetGroup, &forestallpb.GetGroupRequest{Id: "db"}) // fails during an election
+				return strings.Contains(r.GetGroup().GetProtection().GetReason(), want)
+			})
+		}
+		awaitReason("the program is missing")
+		site, _, _ := strings.Cut(s.status(s.east).GetLeader(), "/")
+		leader := map[string]*Cluster{"east": s.east, "west": s.west}[site].Servers[0]
+		leader.Crash(true)
+		leader.Start()
+		awaitReason("its last takeover check failed")
 	})
 }
 

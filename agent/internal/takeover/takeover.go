@@ -31,6 +31,7 @@ type Checker struct {
 	cfg     Config
 	queue   chan forestall.Task
 	overdue sync.Map // groups with a check that is still running after its timeout
+	failed  failures
 }
 
 // New returns a Checker. It does nothing until Run is called.
@@ -63,6 +64,7 @@ func (c *Checker) Run(ctx context.Context) {
 func (c *Checker) answer(ctx context.Context, t forestall.Task) {
 	report := func(f forestall.TakeoverFindings) {
 		if ctx.Err() == nil {
+			c.failed.record(t, f)
 			c.cfg.Report(forestall.TaskResult{ID: t.ID, Done: true, OK: true, Takeover: f})
 		}
 	}
@@ -101,7 +103,7 @@ func (c *Checker) check(ctx context.Context, t forestall.Task) forestall.Takeove
 	}
 	checker, can := d.(drivers.TakeoverChecker)
 	switch {
-	case err != nil && t.Role != forestall.RoleStandby && t.Role != forestall.RoleNone: // a failover does not need the source
+	case err != nil && !isDestination(t): // a failover does not need the source
 		return forestall.TakeoverFindings{MoveBlocker: err.Error()}
 	case err != nil:
 		return forestall.TakeoverFindings{Blocker: err.Error()}
@@ -112,4 +114,9 @@ func (c *Checker) check(ctx context.Context, t forestall.Task) forestall.Takeove
 		Task: t.ID, Node: c.cfg.Node, Host: c.cfg.Host, Group: t.Group, Resource: t.Resource, Dir: c.cfg.Dir(t.Resource),
 		Epoch: t.Epoch, Spec: spec, Role: t.Role, Tier: t.Tier, VM: t.VM,
 	})
+}
+
+// isDestination reports whether t asks if this node could take over, and not if a VM could leave it.
+func isDestination(t forestall.Task) bool {
+	return t.Role == forestall.RoleStandby || t.Role == forestall.RoleNone
 }

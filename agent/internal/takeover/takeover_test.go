@@ -3,6 +3,8 @@ package takeover
 import (
 	"context"
 	"errors"
+	"fmt"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -53,5 +55,44 @@ func TestHungAndForbiddenChecksAreBlockers(t *testing.T) {
 		expect("", 2)
 		forbidden = errors.New("not in allow.programs")
 		expect("allow.programs", 2)
+	})
+}
+
+func TestFailedListsBlockedDestinationsUntilTheyPassOrExpire(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, blocked := New(Config{}), forestall.TakeoverFindings{Blocker: "a file is missing"}
+		expect := func(want ...Failure) {
+			t.Helper()
+			if got := c.Failed(); !slices.Equal(got, want) {
+				t.Errorf("got %v, want %v", got, want)
+			}
+		}
+		standby := forestall.Task{Group: "db", Resource: "db-2", Role: forestall.RoleStandby}
+		fresh := forestall.Task{Group: "web", Resource: "web-new", Role: forestall.RoleNone}
+		vm := forestall.Task{Group: "vm", Resource: "vm-1", Role: forestall.RoleNone, VM: forestall.VMTask{Definition: "<domain/>"}}
+		for _, task := range []forestall.Task{standby, fresh, vm, standby} {
+			c.failed.record(task, blocked)
+		}
+		expect(Failure{"db", "db-2"}, Failure{"web", ""}, Failure{"vm", "vm-1"})
+
+		vm.Role = forestall.RoleWriter // it has moved here, and cannot leave
+		c.failed.record(vm, blocked)
+		c.failed.record(standby, forestall.TakeoverFindings{MoveBlocker: "no route", Warning: "a file is missing"})
+		expect(Failure{"web", ""})
+
+		time.Sleep(keepFailure)
+		c.failed.record(fresh, blocked)
+		time.Sleep(keepFailure)
+		expect(Failure{"web", ""})
+		time.Sleep(time.Second)
+		expect()
+
+		for i := range maxFailures + 1 {
+			fresh.Group = forestall.GroupID(fmt.Sprint("web", i))
+			c.failed.record(fresh, blocked)
+		}
+		if got := len(c.Failed()); got != maxFailures {
+			t.Errorf("%d failures are reported, want %d", got, maxFailures)
+		}
 	})
 }

@@ -23,6 +23,9 @@ const (
 	roundTicks, minPerTick = 5, 100
 )
 
+// failedEarlier is the blocker of a failed check whose findings this leader has not received.
+const failedEarlier = "its last takeover check failed; wait a few seconds for the next check, which gives the reason"
+
 // Config configures a Monitor.
 type Config struct {
 	State    func() fsm.State
@@ -63,14 +66,20 @@ func NewMonitor(cfg Config) *Monitor {
 	return &Monitor{cfg: cfg, slots: map[forestall.NodeID]chan struct{}{}, groups: map[forestall.GroupID][]*entry{}}
 }
 
-// Checks implements scheduler.Prerequisites.
+// Checks implements scheduler.Prerequisites. Where this leader has no result yet, a failure that
+// the node reports stands in for it, because a failover does not wait for a check.
 func (m *Monitor) Checks(g forestall.GroupID) (all []scheduler.TakeoverCheck) {
+	reported := m.cfg.Evidence.FailedChecks(g)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, e := range m.groups[g] {
 		if e.answered {
 			all = append(all, e.TakeoverCheck)
+			reported = slices.DeleteFunc(reported, func(t scheduler.TakeoverTarget) bool { return t.Node == e.Node && t.Resource == e.Resource })
 		}
+	}
+	for _, target := range reported {
+		all = append(all, scheduler.TakeoverCheck{TakeoverTarget: target, TakeoverFindings: forestall.TakeoverFindings{Blocker: failedEarlier}})
 	}
 	return all
 }

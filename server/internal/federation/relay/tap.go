@@ -111,6 +111,7 @@ func (t *tap) report(s fsm.State, r *forestallpb.Report) {
 		Observed: extract(&r.Observed, func(o *forestallpb.Observed) bool { return foreign(o.GetResource()) }),
 		Routers:  extract(&r.Routers, func(st *forestallpb.RouterStatus) bool { return s.Shares(forestall.GroupID(st.GetGroup())) }),
 	}
+	out.FailedChecks = extract(&r.FailedChecks, func(c *forestallpb.FailedCheck) bool { return s.Shares(forestall.GroupID(c.GetGroup())) })
 	out.ShuttingDown, out.StoppedByShutdown = r.GetShuttingDown(), r.GetStoppedByShutdown()
 	t.relay.Observer.Observed(t.node, out.GetObserved())
 	if !t.cleared && !t.open && len(s.Delegations()) > 0 { // an old assignment would replace that of a delegated group after its return
@@ -180,13 +181,13 @@ func (t *tap) Send(m *forestallpb.ConnectResponse) error {
 	return t.AgentLink_ConnectServer.Send(m)
 }
 
-// idleReport returns only the router status of agent report r, without a timestamp. It returns
-// nil if r has evidence or observations, or announces a shutdown.
+// idleReport returns only the router status and failed takeover checks of agent report r, without
+// a timestamp. It returns nil if r has evidence or observations, or announces a shutdown.
 func idleReport(r *forestallpb.Report) *forestallpb.ConnectRequest {
 	if len(r.GetEvidence())+len(r.GetObserved()) > 0 || r.GetHeartbeat() != nil || r.GetShuttingDown() {
 		return nil
 	}
-	return &forestallpb.ConnectRequest{Item: &forestallpb.ConnectRequest_Report{Report: &forestallpb.Report{Routers: r.GetRouters()}}}
+	return &forestallpb.ConnectRequest{Item: &forestallpb.ConnectRequest_Report{Report: &forestallpb.Report{Routers: r.GetRouters(), FailedChecks: r.GetFailedChecks()}}}
 }
 
 // extract removes the matching items from list and returns them.
