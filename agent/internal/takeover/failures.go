@@ -28,7 +28,7 @@ type failure struct {
 	at time.Time
 }
 
-// failures keeps its order while checks are repeated, so that the leader sees no change.
+// failures holds the time at which each failed check last ran.
 type failures struct {
 	mu  sync.Mutex
 	all []failure

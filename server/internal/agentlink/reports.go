@@ -128,11 +128,7 @@ func (rd *reportReader) noteHost(r *forestallpb.Report, now time.Time) {
 		rd.evidence.ReportHost(rd.sess.node, convert.FromHostReport(h))
 	}
 	rd.sess.noteUsage(r.GetUsage())
-	var failed []evidence.FailedCheck
-	for _, c := range r.GetFailedChecks() {
-		failed = append(failed, evidence.FailedCheck{Group: forestall.GroupID(c.GetGroup()), Resource: forestall.ResourceID(c.GetResource())})
-	}
-	rd.evidence.ReportFailedChecks(rd.sess.node, failed)
+	rd.evidence.ReportFailedChecks(rd.sess.node, failedChecks(rd.state(), r))
 	if r.GetForecasts() != nil {
 		rd.Forecasts.Put(rd.sess.node, r.GetForecasts(), r.GetAt().AsTime(), now)
 	}
