@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// keepFailure is how long a failure is reported if its check is not repeated. A leader repeats
-	// it within seconds, so this limits the age after an election or once the check is not needed.
+	// keepFailure is how long a failure is reported if its check is not repeated. That happens
+	// while there is no leader, and once this node is no longer a possible destination.
 	keepFailure = 5 * time.Minute
 	// maxFailures limits the size of a report.
 	maxFailures = 1024

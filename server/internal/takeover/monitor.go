@@ -66,8 +66,8 @@ func NewMonitor(cfg Config) *Monitor {
 	return &Monitor{cfg: cfg, slots: map[forestall.NodeID]chan struct{}{}, groups: map[forestall.GroupID][]*entry{}}
 }
 
-// Checks implements scheduler.Prerequisites. Where this leader has no result yet, a failure that
-// the node reports stands in for it, because a failover does not wait for a check.
+// Checks implements scheduler.Prerequisites. If this leader has no result for a target, it uses
+// the failure that the node reports, because a failover does not wait for a check.
 func (m *Monitor) Checks(g forestall.GroupID) (all []scheduler.TakeoverCheck) {
 	reported := m.cfg.Evidence.FailedChecks(g)
 	m.mu.Lock()
