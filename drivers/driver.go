@@ -79,6 +79,10 @@ type Result struct {
 	Position forestall.Position
 	Message  string
 	Presence forestall.Presence // set by Migrator.Settle
+	// Warning describes a problem that does not make the call fail. A dry run shows it.
+	Warning string
+	// Paused is how long a live migration paused the guest, or 0 if that is unknown.
+	Paused time.Duration
 }
 
 // Description lists what a driver supports on this node.

@@ -104,5 +104,8 @@ func Result(got drivers.Result, err error) forestall.TaskResult {
 	if err != nil {
 		return forestall.TaskResult{Message: err.Error(), Address: got.Address, Empty: got.Empty, Refused: errors.Is(err, forestall.ErrRefused)}
 	}
-	return forestall.TaskResult{OK: true, Message: got.Message, Address: got.Address, Empty: got.Empty, Position: got.Position, Presence: got.Presence, Progress: 100}
+	return forestall.TaskResult{
+		OK: true, Message: got.Message, Warning: got.Warning, Paused: forestall.Duration(got.Paused),
+		Address: got.Address, Empty: got.Empty, Position: got.Position, Presence: got.Presence, Progress: 100,
+	}
 }

@@ -244,6 +244,7 @@ func TaskUpdate(r forestall.TaskResult) *forestallpb.TaskUpdate {
 	return &forestallpb.TaskUpdate{
 		Id: string(r.ID), Done: r.Done, Ok: r.OK, Message: r.Message, Address: r.Address, Empty: r.Empty, Took: Duration(r.Took), Progress: int32(r.Progress),
 		Position: position(r.Position), Refused: r.Refused, Presence: string(r.Presence), Takeover: takeoverFindings(r.Takeover), Workloads: r.Workloads, Logs: r.Logs,
+		Warning: r.Warning, Paused: Duration(r.Paused),
 	}
 }
 
@@ -253,6 +254,7 @@ func FromTaskUpdate(r *forestallpb.TaskUpdate) forestall.TaskResult {
 		ID: forestall.TaskID(r.GetId()), Done: r.GetDone(), OK: r.GetOk(), Message: r.GetMessage(), Address: r.GetAddress(),
 		Empty: r.GetEmpty(), Took: FromDuration(r.GetTook()), Progress: int(r.GetProgress()), Position: fromPosition(r.GetPosition()),
 		Refused: r.GetRefused(), Presence: forestall.Presence(r.GetPresence()), Takeover: fromTakeoverFindings(r.GetTakeover()), Workloads: r.GetWorkloads(), Logs: r.GetLogs(),
+		Warning: r.GetWarning(), Paused: FromDuration(r.GetPaused()),
 	}
 }
 
@@ -310,7 +312,7 @@ func Resource(r forestall.Resource) *forestallpb.Resource {
 		Id: string(r.ID), Group: string(r.Group), Node: string(r.Node), Environment: string(r.Environment), Role: string(r.Role),
 		Health: string(r.Health), Phase: string(r.Phase), Tier: string(r.Tier), Address: r.Address, Epoch: r.Epoch, Claim: string(r.Claim),
 		ReadyAt: Time(r.ReadyAt), HealthSince: Time(r.HealthSince), PhaseSince: Time(r.PhaseSince), HoldDownUntil: Time(r.HoldDownUntil),
-		Flaps: int32(r.Flaps), Restarts: int32(r.Restarts), Reason: r.Reason, Index: r.Index, State: string(r.State()),
+		Flaps: int32(r.Flaps), Restarts: int32(r.Restarts), Reason: r.Reason, Code: string(r.Code), Index: r.Index, State: string(r.State()),
 		Fenceable: r.Fenceable, Joined: r.Joined, StaleSince: Time(r.StaleSince), Artifact: r.Artifact, Revision: int32(r.Revision), Vm: vmInfo(r.VM),
 		Standby: standbyOptions(r.Standby), Misplaced: r.Misplaced, Lagging: r.Lagging, Diverged: r.Diverged, Stopped: r.Stopped,
 	}
@@ -324,7 +326,7 @@ func FromResource(r *forestallpb.Resource) forestall.Resource {
 		Phase: forestall.Phase(r.GetPhase()), Tier: forestall.Tier(r.GetTier()), Address: r.GetAddress(), Epoch: r.GetEpoch(),
 		Claim: forestall.OperationID(r.GetClaim()), ReadyAt: FromTime(r.GetReadyAt()), HealthSince: FromTime(r.GetHealthSince()),
 		PhaseSince: FromTime(r.GetPhaseSince()), HoldDownUntil: FromTime(r.GetHoldDownUntil()), Flaps: int(r.GetFlaps()),
-		Restarts: int(r.GetRestarts()), Reason: r.GetReason(), Index: r.GetIndex(), Fenceable: r.GetFenceable(), Joined: r.GetJoined(),
+		Restarts: int(r.GetRestarts()), Reason: r.GetReason(), Code: forestall.ReasonCode(r.GetCode()), Index: r.GetIndex(), Fenceable: r.GetFenceable(), Joined: r.GetJoined(),
 		StaleSince: FromTime(r.GetStaleSince()), Artifact: r.GetArtifact(), Revision: int(r.GetRevision()), VM: fromVMInfo(r.GetVm()),
 		Standby: fromStandbyOptions(r.GetStandby()), Misplaced: r.GetMisplaced(), Lagging: r.GetLagging(), Diverged: r.GetDiverged(), Stopped: r.GetStopped(),
 	}

@@ -53,6 +53,22 @@ type Capabilities struct {
 	Migration *MigrationSpec `json:"-"`
 	// SharedStorage is true if such a resource can restart on another node.
 	SharedStorage bool `json:"-"`
+	// ExternalPrimary is the address of the server outside Forestall that a new group replicates from.
+	ExternalPrimary string `json:"-"`
+	// Preflight is true if forestall preflight can check a server of this driver before its adoption.
+	Preflight bool `json:"-"`
+	// Keys names the driver's settings in advice to operators.
+	Keys DriverKeys `json:"-"`
+}
+
+// DriverKeys holds the paths of a driver's settings in a group spec. A path is empty if the driver
+// has no such setting.
+type DriverKeys struct {
+	Sync            string // sets SyncPolicy.Standbys
+	SyncPolicy      string // sets SyncPolicy.Degrades
+	Backups         string // sets Capabilities.Backups
+	Restore         string // sets Capabilities.FromBackup
+	ExternalPrimary string // sets Capabilities.ExternalPrimary
 }
 
 // SyncPolicy is a group's synchronous replication policy. The zero value means

@@ -74,3 +74,26 @@ type Copies = MirrorStats
 
 // Deprecated: Use [UserRoles].
 var Accesses = UserRoles
+
+// UsesServiceOptions reports whether the spec sets a process, router or Redis field
+// that servers reject before cluster feature version 5.
+//
+// Deprecated: Use [GroupSpec.FeatureVersion].
+func (s GroupSpec) UsesServiceOptions() bool {
+	processOptions := s.Process != nil && (s.Process.OSUser != "" || s.Process.LogMaxSize != 0)
+	trustedProxies := s.Listen != nil && len(s.Listen.TrustedProxies) > 0
+	redisUsers := s.Redis != nil && len(s.Redis.Users) > 0
+	return processOptions || trustedProxies || redisUsers
+}
+
+// UsesSecurityOptions reports whether s sets env_file or one of the TLS fields that
+// require cluster feature version 5.
+//
+// Deprecated: Use [GroupSpec.FeatureVersion].
+func (s GroupSpec) UsesSecurityOptions() bool {
+	l := s.Listen
+	envFile := s.Process != nil && s.Process.EnvFile != ""
+	postgresTLS := s.Postgres != nil && s.Postgres.TLS != ""
+	routerTLS := l != nil && (l.TLS == TLSTerminate || l.CertFile+l.KeyFile+l.BackendTLS+l.BackendCAFile != "")
+	return envFile || postgresTLS || routerTLS
+}

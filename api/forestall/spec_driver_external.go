@@ -19,6 +19,7 @@ var externalDriver = driverEntry{
 	probeFields:  []string{"snmp"},
 	access:       GroupSpec.externalAccess,
 	unrestricted: []string{"endpoints.interfaces"},
+	features:     []feature{{5, servers, "external", always}},
 	changes:      FieldChanges{Live: []string{"endpoints", "activate", "deactivate", "os_user", "snmp"}},
 }
 

@@ -11,7 +11,10 @@ import (
 )
 
 var postgresDriver = driverEntry{
-	Capabilities:      Capabilities{Driver: "postgres", Kinds: []Kind{Database}, HoldsData: true, Fenceable: true, Synchronous: true, Adoption: true},
+	Capabilities: Capabilities{
+		Driver: "postgres", Kinds: []Kind{Database}, HoldsData: true, Fenceable: true, Synchronous: true, Adoption: true, Preflight: true,
+		Keys: DriverKeys{Sync: "postgres.sync", SyncPolicy: "postgres.sync_policy", Backups: "postgres.pgbackrest", Restore: "postgres.restore", ExternalPrimary: "postgres.standby_of"},
+	},
 	present:           func(s GroupSpec) bool { return s.Postgres != nil },
 	sectionHint:       "with at least postgres.password_file",
 	wrongDriverRemedy: "use postgres, or remove the postgres section",
@@ -25,6 +28,15 @@ var postgresDriver = driverEntry{
 	keywordFields:     []string{"sslmode", "tls", "long_transactions"},
 	access:            GroupSpec.postgresAccess,
 	unrestricted:      []string{"slots"},
+	delay:             GroupSpec.postgresWithDelay,
+	delayed:           GroupSpec.postgresDelayed,
+	features: []feature{
+		{5, servers, "postgres.adopt_replicas, postgres.adopt_async and wal_level", GroupSpec.UsesExtendedAdoption},
+		{5, servers, "postgres.tls", func(s GroupSpec) bool { return s.Postgres.TLS != "" }},
+		{6, servers, "postgres.slots", func(s GroupSpec) bool { return len(s.Postgres.Slots) > 0 }},
+		{6, agents, "postgres.pgbackrest and postgres.restore", GroupSpec.UsesBackups},
+		{6, agents, "postgres.standby_of", func(s GroupSpec) bool { return s.Postgres.StandbyOf != "" }},
+	},
 	changes: FieldChanges{
 		Live: []string{
 			"copy_rate", "backup_hook", "max_lag", "ready_query", "long_transactions", "drain_for", "stop_grace",
@@ -289,7 +301,7 @@ const TLSIssued = "issued"
 func (s GroupSpec) postgresCapabilities(c Capabilities) Capabilities {
 	if p := s.Postgres; p != nil {
 		c.Adopt, c.AdoptReplicas, c.Sync.Standbys = p.Adopt, p.AdoptReplicas, p.Sync
-		c.Backups, c.FromBackup = p.PgBackRest != nil, p.Restore != nil
+		c.Backups, c.FromBackup, c.ExternalPrimary = p.PgBackRest != nil, p.Restore != nil, p.StandbyOf
 		if p.SyncPolicy != "" && p.SyncPolicy != StrictSync {
 			c.Sync.DegradeAfter, c.Sync.Degrades = p.DegradeAfter()
 		}

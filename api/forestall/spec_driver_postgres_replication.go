@@ -2,6 +2,7 @@ package forestall
 
 import (
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -13,15 +14,6 @@ var slotNameSyntax = regexp.MustCompile(`^[a-z0-9_]{1,63}$`)
 // require cluster feature version 6.
 func (s GroupSpec) UsesExternalReplication() bool {
 	return s.Postgres != nil && (len(s.Postgres.Slots) > 0 || s.Postgres.StandbyOf != "")
-}
-
-// ExternalPrimary returns the address from which the group replicates until it has a primary of
-// its own. It returns "" afterwards, and for other groups.
-func (g Group) ExternalPrimary() string {
-	if g.Spec.Postgres == nil || len(g.Route.Endpoints) > 0 {
-		return ""
-	}
-	return g.Spec.Postgres.StandbyOf
 }
 
 // validateExternalReplication checks the fields for replication to and from other systems.
@@ -39,5 +31,33 @@ func (p *PostgresSpec) validateExternalReplication(f *fieldChecker) {
 		f.add("postgres.standby_of", p.StandbyOf, "set only one of standby_of, adopt and restore")
 	case p.TLS != "":
 		f.add("postgres.tls", p.TLS, "set this after the cutover, when you remove standby_of; the external primary has no certificate from the cluster's CA")
+	}
+}
+
+const applyDelaySetting = "recovery_min_apply_delay"
+
+func (s GroupSpec) postgresWithDelay(d Duration) GroupSpec {
+	p := *s.Postgres
+	p.Settings = map[string]string{}
+	maps.Copy(p.Settings, s.Postgres.Settings)
+	delete(p.Settings, applyDelaySetting) // a spec that was recovered from a delayed standby has it
+	if d > 0 {
+		p.Settings[applyDelaySetting] = fmt.Sprintf("%dms", d.D().Milliseconds())
+	}
+	s.Postgres = &p
+	return s
+}
+
+func (s GroupSpec) postgresDelayed() bool { return s.Postgres.Settings[applyDelaySetting] != "" }
+
+// validateDelaySetting rejects a submitted spec that sets the replay delay in two ways.
+func (s GroupSpec) validateDelaySetting(f *fieldChecker) {
+	if s.Postgres == nil || !s.hasDelayedRule() {
+		return
+	}
+	for _, name := range slices.Sorted(maps.Keys(s.Postgres.Settings)) {
+		if strings.EqualFold(name, applyDelaySetting) {
+			f.add("postgres.settings."+name, s.Postgres.Settings[name], "remove this setting; the standby rules' delay sets it")
+		}
 	}
 }

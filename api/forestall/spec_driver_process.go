@@ -16,6 +16,12 @@ var processDriver = driverEntry{
 	validate:     GroupSpec.validateProcess,
 	defaultProbe: tcpProbe,
 	access:       GroupSpec.processAccess,
+	features: []feature{
+		{4, servers, "process.artifact", func(s GroupSpec) bool { return s.Process.Artifact != "" }},
+		{5, servers, "process.os_user, process.log_max_size and process.env_file", func(s GroupSpec) bool {
+			return s.Process.OSUser+s.Process.EnvFile != "" || s.Process.LogMaxSize != 0
+		}},
+	},
 	changes: FieldChanges{
 		Live:    []string{"log", "log_max_size", "stop_grace", "data_subdir", "ready", "drain", "serve"},
 		Restart: []string{"command", "env", "env_file", "port", "os_user", "limits.memory", "limits.disk", "limits.open_files"},

@@ -10,7 +10,7 @@ import (
 )
 
 var redisDriver = driverEntry{
-	Capabilities:      Capabilities{Driver: "redis", Kinds: []Kind{Database}, HoldsData: true, Fenceable: true, SingleThreaded: true, StandbysResync: true, Adoption: true, Discoverable: true},
+	Capabilities:      Capabilities{Driver: "redis", Kinds: []Kind{Database}, HoldsData: true, Fenceable: true, SingleThreaded: true, StandbysResync: true, Adoption: true, Discoverable: true, Preflight: true},
 	present:           func(s GroupSpec) bool { return s.Redis != nil },
 	sectionHint:       "with at least redis.password_file",
 	wrongDriverRemedy: "use redis, or remove the redis section",
@@ -21,6 +21,13 @@ var redisDriver = driverEntry{
 	probeType:         "redis",
 	probeFields:       []string{"password_file", "tls"},
 	access:            GroupSpec.redisAccess,
+	features: []feature{
+		{5, servers, "redis.users", func(s GroupSpec) bool { return len(s.Redis.Users) > 0 }},
+		{6, servers, "redis.adopt_replicas", func(s GroupSpec) bool { return len(s.Redis.AdoptReplicas) > 0 }},
+		{6, agents, "redis.adopt", func(s GroupSpec) bool { return s.Redis.Adopt != nil }},
+		{6, probers, "redis.tls", func(s GroupSpec) bool { return s.Redis.TLS != nil }},
+		{6, agents, "redis.modules", func(s GroupSpec) bool { return len(s.Redis.Modules) > 0 }},
+	},
 	changes: FieldChanges{
 		Live:       []string{"max_lag", "stop_grace", "require_sync", "adopt_replicas"},
 		Reload:     []string{"password_file", "client_password_file", "settings", "users.name", "users.password_file", "users.rules"},

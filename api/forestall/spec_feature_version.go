@@ -1,43 +1,121 @@
 package forestall
 
-import (
-	"slices"
-	"strings"
+import "slices"
+
+// AgentFeatureVersion is the cluster feature version whose spec fields this release's agents
+// implement. Agents before version 6 report 0.
+const AgentFeatureVersion = 6
+
+// feature is a part of a group spec that earlier releases do not know.
+type feature struct {
+	version uint32 // the cluster feature version that introduced it
+	needs   audience
+	field   string
+	used    func(GroupSpec) bool
+}
+
+// audience is who must support a feature.
+type audience int
+
+const (
+	servers    audience = 1 << iota // older ones cannot read the spec
+	onHosts                         // an older agent would create the wrong resource
+	whenProbed                      // an older agent could not connect to the resource
+
+	agents  = servers | onHosts
+	probers = agents | whenProbed
 )
 
-// UsesServiceOptions reports whether the spec sets a process, router or Redis field
-// that servers reject before cluster feature version 5.
-func (s GroupSpec) UsesServiceOptions() bool {
-	processOptions := s.Process != nil && (s.Process.OSUser != "" || s.Process.LogMaxSize != 0)
-	trustedProxies := s.Listen != nil && len(s.Listen.TrustedProxies) > 0
-	redisUsers := s.Redis != nil && len(s.Redis.Users) > 0
-	return processOptions || trustedProxies || redisUsers
+func always(GroupSpec) bool { return true }
+
+// specFeatures lists the features outside the drivers' sections; see driverEntry.features for those.
+var specFeatures = []feature{
+	{4, servers, "probes.options and probes.expect", func(s GroupSpec) bool {
+		return slices.ContainsFunc(s.Probes, func(p ProbeSpec) bool { return len(p.Options)+len(p.Expect) > 0 })
+	}},
+	{4, servers, "load balancing", inListen(func(l *ListenSpec) bool {
+		return l.Balance != "" || l.AnswerWithin != 0 || l.Prefer != "" || l.HedgeAfter != 0 || l.StartRate != 0
+	})},
+	{4, servers, "canary analysis", func(s GroupSpec) bool { return s.Policy.Ramp.MaxLatency != 0 || s.Policy.Canary.WarmUp != 0 }},
+
+	{5, servers, "monitoring", func(s GroupSpec) bool { return s.Monitoring != nil }},
+	{5, servers, "listen.trusted_proxies and TLS termination", inListen(func(l *ListenSpec) bool {
+		return len(l.TrustedProxies) > 0 || l.TLS == TLSTerminate || l.CertFile+l.KeyFile+l.BackendTLS+l.BackendCAFile != ""
+	})},
+	{5, servers, "standby capacity", GroupSpec.UsesCapacityOptions},
+	{5, servers, "policy.autonomy_for.migrate", func(s GroupSpec) bool { return s.Policy.AutonomyFor[Migrate] != "" }},
+
+	{6, servers, "remedies", func(s GroupSpec) bool {
+		_, hasAutonomy := s.Policy.AutonomyFor[Remedy]
+		return len(s.Remedies) > 0 || hasAutonomy
+	}},
+	{6, servers, "topologies", GroupSpec.UsesTopologyOptions},
+	{6, servers, "confined, priority and start_timeout", func(s GroupSpec) bool { return s.Confined || s.Priority != 0 || s.StartTimeout != 0 }},
+	{6, servers, "listen.read_only and role_checks", GroupSpec.PublishesCopies},
+	{6, servers, "shared listeners", inListen(func(l *ListenSpec) bool { return l.UnsupportedField(0) != "" })},
+	{6, servers, "monitoring.prometheus without a query", func(s GroupSpec) bool {
+		m := s.Monitoring
+		return m != nil && m.Prometheus != "" && !slices.ContainsFunc(m.Signals, func(s MonitoringSignal) bool { return s.Query != "" })
+	}},
+	{6, probers, "listen.proxy_protocol", func(s GroupSpec) bool { return s.ProxyProtocol() != "" }},
+	{6, onHosts | whenProbed, "workers without a port", GroupSpec.IsWorker},
+	{6, agents, "standbys.delay", GroupSpec.Delayed},
 }
 
-// UsesExtendedAdoption reports whether the spec sets postgres.adopt_replicas,
-// postgres.adopt_async or wal_level. Servers reject these before cluster feature
-// version 5.
-func (s GroupSpec) UsesExtendedAdoption() bool {
-	p := s.Postgres
-	if p == nil {
-		return false
-	}
-	for name := range p.Settings {
-		if strings.EqualFold(name, "wal_level") {
-			return true
+func inListen(used func(*ListenSpec) bool) func(GroupSpec) bool {
+	return func(s GroupSpec) bool { return s.Listen != nil && used(s.Listen) }
+}
+
+// newestFeature returns the newest feature above a version that s uses and that who must support.
+// Its version is 0 if there is none.
+func (s GroupSpec) newestFeature(who audience, above uint32) (newest feature) {
+	search := func(all []feature) {
+		for _, f := range all {
+			if f.needs&who != 0 && f.version > max(above, newest.version) && f.used(s) {
+				newest = f
+			}
 		}
 	}
-	return len(p.AdoptReplicas) > 0 || p.AdoptAsync
+	for _, d := range driverTable {
+		if d.present(s) {
+			search(d.features)
+		}
+	}
+	search(specFeatures)
+	return newest
 }
 
-// UsesSecurityOptions reports whether s sets env_file or one of the TLS fields that
-// require cluster feature version 5.
-func (s GroupSpec) UsesSecurityOptions() bool {
-	l := s.Listen
-	envFile := s.Process != nil && s.Process.EnvFile != ""
-	postgresTLS := s.Postgres != nil && s.Postgres.TLS != ""
-	routerTLS := l != nil && (l.TLS == TLSTerminate || l.CertFile+l.KeyFile+l.BackendTLS+l.BackendCAFile != "")
-	return envFile || postgresTLS || routerTLS
+// FeatureVersion returns the cluster feature version that s requires, or 0 if any will do.
+func (s GroupSpec) FeatureVersion() uint32 { return s.newestFeature(servers, 0).version }
+
+// UnsupportedField returns a field of s that an agent with the given feature version would
+// ignore, and thereby create the wrong resource. It returns "" if there is none.
+func (s GroupSpec) UnsupportedField(agentVersion uint32) string {
+	return s.newestFeature(onHosts, agentVersion).field
+}
+
+// CanBeProbedBy reports whether an agent with the given feature version can connect to the
+// group's resources.
+func (s GroupSpec) CanBeProbedBy(agentVersion uint32) bool {
+	return s.newestFeature(whenProbed, agentVersion).version == 0
+}
+
+// UnsupportedField returns a field of l that a router with the given feature version would
+// ignore, and thereby misroute clients. It returns "" if there is none. l may be nil.
+func (l *ListenSpec) UnsupportedField(agentVersion uint32) string {
+	switch {
+	case l == nil || agentVersion >= 6:
+		return ""
+	case len(l.Hosts) > 0:
+		return "listen.hosts"
+	case l.ProxyProtocol != "":
+		return "listen.proxy_protocol"
+	case l.Affinity != "":
+		return "listen.affinity"
+	case len(l.TrustedProxies) > 0 && l.Protocol != ProtocolHTTP:
+		return "listen.trusted_proxies"
+	}
+	return ""
 }
 
 // UsesCapacityOptions reports whether the spec has a standby setting that requires cluster

@@ -2,7 +2,6 @@ package forestall
 
 import (
 	"fmt"
-	"maps"
 	"math"
 	"slices"
 	"strings"
@@ -67,33 +66,6 @@ func (s GroupSpec) PermanentStandbys() int {
 
 func (s GroupSpec) rulesAddUp() bool { return s.Capabilities().HoldsData && !s.Optimized() }
 
-const applyDelaySetting = "recovery_min_apply_delay"
-
-func (s GroupSpec) hasDelayedRule() bool {
-	return s.Postgres != nil && slices.ContainsFunc(s.Standbys, func(r StandbyRule) bool { return r.Delay > 0 })
-}
-
-// withDelay returns s with the replay delay of one resource among its settings.
-func (s GroupSpec) withDelay(d Duration) GroupSpec {
-	if !s.hasDelayedRule() {
-		return s
-	}
-	p := *s.Postgres
-	p.Settings = map[string]string{}
-	maps.Copy(p.Settings, s.Postgres.Settings)
-	delete(p.Settings, applyDelaySetting) // a spec that was recovered from a delayed standby has it
-	if d > 0 {
-		p.Settings[applyDelaySetting] = fmt.Sprintf("%dms", d.D().Milliseconds())
-	}
-	s.Postgres = &p
-	return s
-}
-
-// Delayed reports whether s is the result of For for a delayed standby.
-func (s GroupSpec) Delayed() bool {
-	return s.hasDelayedRule() && s.Postgres.Settings[applyDelaySetting] != ""
-}
-
 // validateTopology checks the host selectors, the standby options and the failover lag limit.
 func (s GroupSpec) validateTopology(f *fieldChecker) {
 	can := s.Capabilities()
@@ -147,8 +119,8 @@ func (s GroupSpec) validateOptions(f *fieldChecker, r StandbyRule, at func(strin
 	}
 	switch {
 	case r.Delay == 0:
-	case s.Postgres == nil:
-		f.add(at("delay"), r.Delay, "remove this field; only PostgreSQL standbys can be delayed")
+	case !s.delays():
+		f.add(at("delay"), r.Delay, "remove this field; driver "+s.Driver+" cannot delay a standby")
 		return
 	default:
 		f.durationInRange(at("delay"), r.Delay, time.Second, maxDelay)
@@ -168,14 +140,23 @@ func (s GroupSpec) validateOptions(f *fieldChecker, r StandbyRule, at func(strin
 	}
 }
 
-// validateDelaySetting rejects a submitted spec that sets the replay delay in two ways.
-func (s GroupSpec) validateDelaySetting(f *fieldChecker) {
-	if !s.hasDelayedRule() {
-		return
-	}
-	for _, name := range slices.Sorted(maps.Keys(s.Postgres.Settings)) {
-		if strings.EqualFold(name, applyDelaySetting) {
-			f.add("postgres.settings."+name, s.Postgres.Settings[name], "remove this setting; the standby rules' delay sets it")
-		}
-	}
+// delays reports whether the group's driver can delay a standby's replay.
+func (s GroupSpec) delays() bool {
+	d := s.sectionDriver()
+	return d != nil && d.delay != nil
 }
+
+func (s GroupSpec) hasDelayedRule() bool {
+	return slices.ContainsFunc(s.Standbys, func(r StandbyRule) bool { return r.Delay > 0 }) && s.delays()
+}
+
+// withDelay returns s with the replay delay of one resource.
+func (s GroupSpec) withDelay(d Duration) GroupSpec {
+	if !s.hasDelayedRule() {
+		return s
+	}
+	return s.sectionDriver().delay(s, d)
+}
+
+// Delayed reports whether s is the result of For for a delayed standby.
+func (s GroupSpec) Delayed() bool { return s.hasDelayedRule() && s.sectionDriver().delayed(s) }

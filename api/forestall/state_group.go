@@ -82,3 +82,12 @@ type UnitMove struct {
 	// Failover is true if the first move was a failover, which is never reversed.
 	Failover bool `json:"failover,omitempty"`
 }
+
+// ExternalPrimary returns the address from which the group replicates until it has a primary of
+// its own. It returns "" afterwards, and for other groups.
+func (g Group) ExternalPrimary() string {
+	if len(g.Route.Endpoints) > 0 {
+		return ""
+	}
+	return g.Spec.Capabilities().ExternalPrimary
+}

@@ -106,6 +106,10 @@ type Operation struct {
 	Target *RestoreTarget `json:"target,omitempty"`
 	// Progress is set for a rollout that covers the whole group.
 	Progress *RolloutProgress `json:"progress,omitempty"`
+	// Move is the ID of the drain, environment move or evacuation that started the operation, if any.
+	Move string `json:"move,omitempty"`
+	// Code classifies Error.
+	Code ReasonCode `json:"code,omitempty"`
 }
 
 // Judgement is the result of canary analysis.
@@ -137,6 +141,8 @@ type StepRecord struct {
 	Ended    time.Time `json:"ended,omitzero"`
 	Message  string    `json:"message,omitempty"`  // result of the last finished attempt
 	Attempts int       `json:"attempts,omitempty"` // including the current attempt; 0 means 1
+	// Paused is how long a live migration paused the guest, or 0 if that is unknown.
+	Paused Duration `json:"paused,omitempty"`
 }
 
 // OutcomeLabel classifies whether a prediction came true.

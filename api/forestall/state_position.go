@@ -7,7 +7,8 @@ import (
 
 // Position is a replication position: a log offset on a timeline. The timeline
 // increases with each promotion. For PostgreSQL, the offset is the LSN. The zero value
-// means unknown and sorts first.
+// means unknown and sorts first. Only drivers know what the fields mean; other code compares
+// positions through the methods.
 type Position struct {
 	Timeline uint32 `json:"timeline"`
 	Offset   uint64 `json:"offset"` // bytes
@@ -16,11 +17,29 @@ type Position struct {
 // Known reports whether p is not the zero value.
 func (p Position) Known() bool { return p != Position{} }
 
-// Less orders by timeline and then by offset. It does not imply that q contains p,
-// because the timelines may have diverged earlier.
-func (p Position) Less(q Position) bool {
-	return cmp.Or(cmp.Compare(p.Timeline, q.Timeline), cmp.Compare(p.Offset, q.Offset)) < 0
+// Compare orders by timeline and then by offset. A later position need not contain an earlier one,
+// because their timelines may have diverged before it.
+func (p Position) Compare(q Position) int {
+	return cmp.Or(p.CompareTimeline(q), cmp.Compare(p.Offset, q.Offset))
 }
+
+// Less reports whether p comes before q; see Compare.
+func (p Position) Less(q Position) bool { return p.Compare(q) < 0 }
+
+// CompareTimeline orders p and q by the promotion from which each stems.
+func (p Position) CompareTimeline(q Position) int { return cmp.Compare(p.Timeline, q.Timeline) }
+
+// Contains reports whether a copy at p is certain to have every write up to q. It is false if q is
+// unknown or on another timeline.
+func (p Position) Contains(q Position) bool {
+	return q.Known() && p.Timeline == q.Timeline && p.Offset >= q.Offset
+}
+
+// Behind estimates how much log a copy at p lacks to reach q. It is 0 unless q is further.
+func (p Position) Behind(q Position) Bytes { return Bytes(q.Offset - min(q.Offset, p.Offset)) }
+
+// TimelineStart returns the lowest position on the timeline of p.
+func (p Position) TimelineStart() Position { return Position{Timeline: p.Timeline} }
 
 // String returns the timeline and the offset in LSN notation, such as "3/0/16B3748".
 func (p Position) String() string {

@@ -96,4 +96,8 @@ type TaskResult struct {
 	Workloads string `json:"workloads,omitempty"`
 	// Logs is the JSON result of VerbReadLogs.
 	Logs string `json:"logs,omitempty"`
+	// Warning describes a problem that did not make the task fail, or is empty.
+	Warning string `json:"warning,omitempty"`
+	// Paused is how long a live migration paused the guest, or 0 if that is unknown.
+	Paused Duration `json:"paused,omitempty"`
 }

@@ -6865,6 +6865,8 @@ type TaskUpdate struct {
 	Takeover      *TakeoverFindings      `protobuf:"bytes,380,opt,name=takeover,proto3" json:"takeover,omitempty"`
 	Workloads     string                 `protobuf:"bytes,390,opt,name=workloads,proto3" json:"workloads,omitempty"` // result of a discovery, JSON
 	Logs          string                 `protobuf:"bytes,420,opt,name=logs,proto3" json:"logs,omitempty"`           // result of read-logs, JSON
+	Warning       string                 `protobuf:"bytes,430,opt,name=warning,proto3" json:"warning,omitempty"`     // a problem that did not make the task fail
+	Paused        *durationpb.Duration   `protobuf:"bytes,431,opt,name=paused,proto3" json:"paused,omitempty"`       // how long a live migration paused the guest, if known
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6995,6 +6997,20 @@ func (x *TaskUpdate) GetLogs() string {
 		return x.Logs
 	}
 	return ""
+}
+
+func (x *TaskUpdate) GetWarning() string {
+	if x != nil {
+		return x.Warning
+	}
+	return ""
+}
+
+func (x *TaskUpdate) GetPaused() *durationpb.Duration {
+	if x != nil {
+		return x.Paused
+	}
+	return nil
 }
 
 // TakeoverFindings is the result of a takeover check. Each text includes its remedy.
@@ -9495,7 +9511,7 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\rfailed_checks\x18\f \x03(\v2\x19.forestall.v1.FailedCheckR\ffailedChecks\"?\n" +
 	"\vFailedCheck\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x1a\n" +
-	"\bresource\x18\x02 \x01(\tR\bresource\"\xb1\x03\n" +
+	"\bresource\x18\x02 \x01(\tR\bresource\"\x80\x04\n" +
 	"\n" +
 	"TaskUpdate\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
@@ -9512,7 +9528,9 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\bpresence\x18\xb4\x01 \x01(\tR\bpresence\x12;\n" +
 	"\btakeover\x18\xfc\x02 \x01(\v2\x1e.forestall.v1.TakeoverFindingsR\btakeover\x12\x1d\n" +
 	"\tworkloads\x18\x86\x03 \x01(\tR\tworkloads\x12\x13\n" +
-	"\x04logs\x18\xa4\x03 \x01(\tR\x04logs\"i\n" +
+	"\x04logs\x18\xa4\x03 \x01(\tR\x04logs\x12\x19\n" +
+	"\awarning\x18\xae\x03 \x01(\tR\awarning\x122\n" +
+	"\x06paused\x18\xaf\x03 \x01(\v2\x19.google.protobuf.DurationR\x06paused\"i\n" +
 	"\x10TakeoverFindings\x12\x18\n" +
 	"\ablocker\x18\x01 \x01(\tR\ablocker\x12!\n" +
 	"\fmove_blocker\x18\x02 \x01(\tR\vmoveBlocker\x12\x18\n" +
@@ -10057,151 +10075,152 @@ var file_forestall_v1_forestall_proto_depIdxs = []int32{
 	137, // 97: forestall.v1.TaskUpdate.took:type_name -> google.protobuf.Duration
 	171, // 98: forestall.v1.TaskUpdate.position:type_name -> forestall.v1.Position
 	107, // 99: forestall.v1.TaskUpdate.takeover:type_name -> forestall.v1.TakeoverFindings
-	109, // 100: forestall.v1.ConnectResponse.assignment:type_name -> forestall.v1.Assignment
-	114, // 101: forestall.v1.ConnectResponse.task:type_name -> forestall.v1.Task
-	115, // 102: forestall.v1.ConnectResponse.ack:type_name -> forestall.v1.ReportAck
-	121, // 103: forestall.v1.ConnectResponse.redirect:type_name -> forestall.v1.Redirect
-	109, // 104: forestall.v1.ConnectResponse.cross_site:type_name -> forestall.v1.Assignment
-	117, // 105: forestall.v1.ConnectResponse.valid_epochs:type_name -> forestall.v1.ValidEpochs
-	113, // 106: forestall.v1.Assignment.resources:type_name -> forestall.v1.AssignedResource
-	172, // 107: forestall.v1.Assignment.routes:type_name -> forestall.v1.Route
-	137, // 108: forestall.v1.Assignment.evidence_ttl:type_name -> google.protobuf.Duration
-	111, // 109: forestall.v1.Assignment.members:type_name -> forestall.v1.Member
-	110, // 110: forestall.v1.Assignment.avoided:type_name -> forestall.v1.AvoidedEndpoint
-	112, // 111: forestall.v1.Member.copies:type_name -> forestall.v1.DatabaseCopy
-	150, // 112: forestall.v1.AssignedResource.resource:type_name -> forestall.v1.Resource
-	137, // 113: forestall.v1.Task.timeout:type_name -> google.protobuf.Duration
-	171, // 114: forestall.v1.Task.min_position:type_name -> forestall.v1.Position
-	173, // 115: forestall.v1.Task.sync:type_name -> forestall.v1.Synchrony
-	174, // 116: forestall.v1.Task.vm:type_name -> forestall.v1.VMTask
-	152, // 117: forestall.v1.Task.target:type_name -> forestall.v1.RestoreTarget
-	120, // 118: forestall.v1.ReportAck.scores:type_name -> forestall.v1.EndpointScore
-	119, // 119: forestall.v1.ReportAck.near:type_name -> forestall.v1.NearShares
-	116, // 120: forestall.v1.ReportAck.hand_overs:type_name -> forestall.v1.HandOver
-	118, // 121: forestall.v1.ValidEpochs.epochs:type_name -> forestall.v1.ValidEpoch
-	137, // 122: forestall.v1.ValidEpoch.ttl:type_name -> google.protobuf.Duration
-	135, // 123: forestall.v1.NearShares.shares:type_name -> forestall.v1.NearShares.SharesEntry
-	175, // 124: forestall.v1.RenewRequest.watchdog:type_name -> forestall.v1.WatchdogRequest
-	137, // 125: forestall.v1.RenewResponse.ttl:type_name -> google.protobuf.Duration
-	111, // 126: forestall.v1.RenewResponse.members:type_name -> forestall.v1.Member
-	176, // 127: forestall.v1.RenewResponse.watchdog:type_name -> forestall.v1.WatchdogResponse
-	137, // 128: forestall.v1.PromiseRequest.ttl:type_name -> google.protobuf.Duration
-	137, // 129: forestall.v1.StandsResponse.left:type_name -> google.protobuf.Duration
-	5,   // 130: forestall.v1.ControlPlane.GetStatus:input_type -> forestall.v1.GetStatusRequest
-	8,   // 131: forestall.v1.ControlPlane.ListEnvironments:input_type -> forestall.v1.ListEnvironmentsRequest
-	10,  // 132: forestall.v1.ControlPlane.ApplyEnvironment:input_type -> forestall.v1.ApplyEnvironmentRequest
-	12,  // 133: forestall.v1.ControlPlane.DeleteEnvironment:input_type -> forestall.v1.DeleteEnvironmentRequest
-	14,  // 134: forestall.v1.ControlPlane.ListGroups:input_type -> forestall.v1.ListGroupsRequest
-	16,  // 135: forestall.v1.ControlPlane.GetGroup:input_type -> forestall.v1.GetGroupRequest
-	18,  // 136: forestall.v1.ControlPlane.ApplyGroup:input_type -> forestall.v1.ApplyGroupRequest
-	20,  // 137: forestall.v1.ControlPlane.DeleteGroup:input_type -> forestall.v1.DeleteGroupRequest
-	22,  // 138: forestall.v1.ControlPlane.StartOperation:input_type -> forestall.v1.StartOperationRequest
-	24,  // 139: forestall.v1.ControlPlane.ListOperations:input_type -> forestall.v1.ListOperationsRequest
-	26,  // 140: forestall.v1.ControlPlane.GetOperation:input_type -> forestall.v1.GetOperationRequest
-	28,  // 141: forestall.v1.ControlPlane.ApproveOperation:input_type -> forestall.v1.ApproveOperationRequest
-	30,  // 142: forestall.v1.ControlPlane.PauseOperation:input_type -> forestall.v1.PauseOperationRequest
-	32,  // 143: forestall.v1.ControlPlane.CancelOperation:input_type -> forestall.v1.CancelOperationRequest
-	34,  // 144: forestall.v1.ControlPlane.MarkOutcome:input_type -> forestall.v1.MarkOutcomeRequest
-	36,  // 145: forestall.v1.ControlPlane.ListModels:input_type -> forestall.v1.ListModelsRequest
-	38,  // 146: forestall.v1.ControlPlane.GetModel:input_type -> forestall.v1.GetModelRequest
-	40,  // 147: forestall.v1.ControlPlane.AddModel:input_type -> forestall.v1.AddModelRequest
-	42,  // 148: forestall.v1.ControlPlane.PromoteModel:input_type -> forestall.v1.PromoteModelRequest
-	44,  // 149: forestall.v1.ControlPlane.DemoteModel:input_type -> forestall.v1.DemoteModelRequest
-	46,  // 150: forestall.v1.ControlPlane.ListResources:input_type -> forestall.v1.ListResourcesRequest
-	48,  // 151: forestall.v1.ControlPlane.GetResource:input_type -> forestall.v1.GetResourceRequest
-	50,  // 152: forestall.v1.ControlPlane.ListNodes:input_type -> forestall.v1.ListNodesRequest
-	52,  // 153: forestall.v1.ControlPlane.GetNode:input_type -> forestall.v1.GetNodeRequest
-	54,  // 154: forestall.v1.ControlPlane.RemoveNode:input_type -> forestall.v1.RemoveNodeRequest
-	56,  // 155: forestall.v1.ControlPlane.ListServers:input_type -> forestall.v1.ListServersRequest
-	58,  // 156: forestall.v1.ControlPlane.RemoveServer:input_type -> forestall.v1.RemoveServerRequest
-	60,  // 157: forestall.v1.ControlPlane.TransferLeadership:input_type -> forestall.v1.TransferLeadershipRequest
-	62,  // 158: forestall.v1.ControlPlane.Plan:input_type -> forestall.v1.PlanRequest
-	64,  // 159: forestall.v1.ControlPlane.Explain:input_type -> forestall.v1.ExplainRequest
-	66,  // 160: forestall.v1.ControlPlane.ListDecisions:input_type -> forestall.v1.ListDecisionsRequest
-	68,  // 161: forestall.v1.ControlPlane.ListHolds:input_type -> forestall.v1.ListHoldsRequest
-	70,  // 162: forestall.v1.ControlPlane.SetHold:input_type -> forestall.v1.SetHoldRequest
-	72,  // 163: forestall.v1.ControlPlane.LiftHold:input_type -> forestall.v1.LiftHoldRequest
-	74,  // 164: forestall.v1.ControlPlane.ClearStorm:input_type -> forestall.v1.ClearStormRequest
-	76,  // 165: forestall.v1.ControlPlane.CreateToken:input_type -> forestall.v1.CreateTokenRequest
-	78,  // 166: forestall.v1.ControlPlane.ListTokens:input_type -> forestall.v1.ListTokensRequest
-	80,  // 167: forestall.v1.ControlPlane.RevokeToken:input_type -> forestall.v1.RevokeTokenRequest
-	95,  // 168: forestall.v1.ControlPlane.ListEvents:input_type -> forestall.v1.ListEventsRequest
-	82,  // 169: forestall.v1.ControlPlane.SaveSnapshot:input_type -> forestall.v1.SaveSnapshotRequest
-	84,  // 170: forestall.v1.ControlPlane.StageSnapshot:input_type -> forestall.v1.StageSnapshotRequest
-	86,  // 171: forestall.v1.ControlPlane.RestoreSnapshot:input_type -> forestall.v1.RestoreSnapshotRequest
-	90,  // 172: forestall.v1.ControlPlane.AcceptGroup:input_type -> forestall.v1.AcceptGroupRequest
-	93,  // 173: forestall.v1.ControlPlane.WaiveNode:input_type -> forestall.v1.WaiveNodeRequest
-	97,  // 174: forestall.v1.ControlPlane.Watch:input_type -> forestall.v1.WatchRequest
-	99,  // 175: forestall.v1.Enrollment.Enroll:input_type -> forestall.v1.EnrollRequest
-	101, // 176: forestall.v1.AgentLink.Connect:input_type -> forestall.v1.ConnectRequest
-	122, // 177: forestall.v1.AgentLink.Renew:input_type -> forestall.v1.RenewRequest
-	124, // 178: forestall.v1.AgentPeer.Promise:input_type -> forestall.v1.PromiseRequest
-	126, // 179: forestall.v1.AgentPeer.Acquit:input_type -> forestall.v1.AcquitRequest
-	130, // 180: forestall.v1.AgentPeer.Stands:input_type -> forestall.v1.StandsRequest
-	128, // 181: forestall.v1.AgentPeer.BreakGlass:input_type -> forestall.v1.BreakGlassRequest
-	3,   // 182: forestall.v1.AgentPeer.GetReplication:input_type -> forestall.v1.GetReplicationRequest
-	177, // 183: forestall.v1.AgentPeer.ReleaseWatchdog:input_type -> forestall.v1.ReleaseWatchdogRequest
-	1,   // 184: forestall.v1.AgentPeer.GetMetrics:input_type -> forestall.v1.GetMetricsRequest
-	6,   // 185: forestall.v1.ControlPlane.GetStatus:output_type -> forestall.v1.GetStatusResponse
-	9,   // 186: forestall.v1.ControlPlane.ListEnvironments:output_type -> forestall.v1.ListEnvironmentsResponse
-	11,  // 187: forestall.v1.ControlPlane.ApplyEnvironment:output_type -> forestall.v1.ApplyEnvironmentResponse
-	13,  // 188: forestall.v1.ControlPlane.DeleteEnvironment:output_type -> forestall.v1.DeleteEnvironmentResponse
-	15,  // 189: forestall.v1.ControlPlane.ListGroups:output_type -> forestall.v1.ListGroupsResponse
-	17,  // 190: forestall.v1.ControlPlane.GetGroup:output_type -> forestall.v1.GetGroupResponse
-	19,  // 191: forestall.v1.ControlPlane.ApplyGroup:output_type -> forestall.v1.ApplyGroupResponse
-	21,  // 192: forestall.v1.ControlPlane.DeleteGroup:output_type -> forestall.v1.DeleteGroupResponse
-	23,  // 193: forestall.v1.ControlPlane.StartOperation:output_type -> forestall.v1.StartOperationResponse
-	25,  // 194: forestall.v1.ControlPlane.ListOperations:output_type -> forestall.v1.ListOperationsResponse
-	27,  // 195: forestall.v1.ControlPlane.GetOperation:output_type -> forestall.v1.GetOperationResponse
-	29,  // 196: forestall.v1.ControlPlane.ApproveOperation:output_type -> forestall.v1.ApproveOperationResponse
-	31,  // 197: forestall.v1.ControlPlane.PauseOperation:output_type -> forestall.v1.PauseOperationResponse
-	33,  // 198: forestall.v1.ControlPlane.CancelOperation:output_type -> forestall.v1.CancelOperationResponse
-	35,  // 199: forestall.v1.ControlPlane.MarkOutcome:output_type -> forestall.v1.MarkOutcomeResponse
-	37,  // 200: forestall.v1.ControlPlane.ListModels:output_type -> forestall.v1.ListModelsResponse
-	39,  // 201: forestall.v1.ControlPlane.GetModel:output_type -> forestall.v1.GetModelResponse
-	41,  // 202: forestall.v1.ControlPlane.AddModel:output_type -> forestall.v1.AddModelResponse
-	43,  // 203: forestall.v1.ControlPlane.PromoteModel:output_type -> forestall.v1.PromoteModelResponse
-	45,  // 204: forestall.v1.ControlPlane.DemoteModel:output_type -> forestall.v1.DemoteModelResponse
-	47,  // 205: forestall.v1.ControlPlane.ListResources:output_type -> forestall.v1.ListResourcesResponse
-	49,  // 206: forestall.v1.ControlPlane.GetResource:output_type -> forestall.v1.GetResourceResponse
-	51,  // 207: forestall.v1.ControlPlane.ListNodes:output_type -> forestall.v1.ListNodesResponse
-	53,  // 208: forestall.v1.ControlPlane.GetNode:output_type -> forestall.v1.GetNodeResponse
-	55,  // 209: forestall.v1.ControlPlane.RemoveNode:output_type -> forestall.v1.RemoveNodeResponse
-	57,  // 210: forestall.v1.ControlPlane.ListServers:output_type -> forestall.v1.ListServersResponse
-	59,  // 211: forestall.v1.ControlPlane.RemoveServer:output_type -> forestall.v1.RemoveServerResponse
-	61,  // 212: forestall.v1.ControlPlane.TransferLeadership:output_type -> forestall.v1.TransferLeadershipResponse
-	63,  // 213: forestall.v1.ControlPlane.Plan:output_type -> forestall.v1.PlanResponse
-	65,  // 214: forestall.v1.ControlPlane.Explain:output_type -> forestall.v1.ExplainResponse
-	67,  // 215: forestall.v1.ControlPlane.ListDecisions:output_type -> forestall.v1.ListDecisionsResponse
-	69,  // 216: forestall.v1.ControlPlane.ListHolds:output_type -> forestall.v1.ListHoldsResponse
-	71,  // 217: forestall.v1.ControlPlane.SetHold:output_type -> forestall.v1.SetHoldResponse
-	73,  // 218: forestall.v1.ControlPlane.LiftHold:output_type -> forestall.v1.LiftHoldResponse
-	75,  // 219: forestall.v1.ControlPlane.ClearStorm:output_type -> forestall.v1.ClearStormResponse
-	77,  // 220: forestall.v1.ControlPlane.CreateToken:output_type -> forestall.v1.CreateTokenResponse
-	79,  // 221: forestall.v1.ControlPlane.ListTokens:output_type -> forestall.v1.ListTokensResponse
-	81,  // 222: forestall.v1.ControlPlane.RevokeToken:output_type -> forestall.v1.RevokeTokenResponse
-	96,  // 223: forestall.v1.ControlPlane.ListEvents:output_type -> forestall.v1.ListEventsResponse
-	83,  // 224: forestall.v1.ControlPlane.SaveSnapshot:output_type -> forestall.v1.SaveSnapshotResponse
-	85,  // 225: forestall.v1.ControlPlane.StageSnapshot:output_type -> forestall.v1.StageSnapshotResponse
-	87,  // 226: forestall.v1.ControlPlane.RestoreSnapshot:output_type -> forestall.v1.RestoreSnapshotResponse
-	91,  // 227: forestall.v1.ControlPlane.AcceptGroup:output_type -> forestall.v1.AcceptGroupResponse
-	94,  // 228: forestall.v1.ControlPlane.WaiveNode:output_type -> forestall.v1.WaiveNodeResponse
-	98,  // 229: forestall.v1.ControlPlane.Watch:output_type -> forestall.v1.WatchResponse
-	100, // 230: forestall.v1.Enrollment.Enroll:output_type -> forestall.v1.EnrollResponse
-	108, // 231: forestall.v1.AgentLink.Connect:output_type -> forestall.v1.ConnectResponse
-	123, // 232: forestall.v1.AgentLink.Renew:output_type -> forestall.v1.RenewResponse
-	125, // 233: forestall.v1.AgentPeer.Promise:output_type -> forestall.v1.PromiseResponse
-	127, // 234: forestall.v1.AgentPeer.Acquit:output_type -> forestall.v1.AcquitResponse
-	131, // 235: forestall.v1.AgentPeer.Stands:output_type -> forestall.v1.StandsResponse
-	129, // 236: forestall.v1.AgentPeer.BreakGlass:output_type -> forestall.v1.BreakGlassResponse
-	4,   // 237: forestall.v1.AgentPeer.GetReplication:output_type -> forestall.v1.GetReplicationResponse
-	178, // 238: forestall.v1.AgentPeer.ReleaseWatchdog:output_type -> forestall.v1.ReleaseWatchdogResponse
-	2,   // 239: forestall.v1.AgentPeer.GetMetrics:output_type -> forestall.v1.GetMetricsResponse
-	185, // [185:240] is the sub-list for method output_type
-	130, // [130:185] is the sub-list for method input_type
-	130, // [130:130] is the sub-list for extension type_name
-	130, // [130:130] is the sub-list for extension extendee
-	0,   // [0:130] is the sub-list for field type_name
+	137, // 100: forestall.v1.TaskUpdate.paused:type_name -> google.protobuf.Duration
+	109, // 101: forestall.v1.ConnectResponse.assignment:type_name -> forestall.v1.Assignment
+	114, // 102: forestall.v1.ConnectResponse.task:type_name -> forestall.v1.Task
+	115, // 103: forestall.v1.ConnectResponse.ack:type_name -> forestall.v1.ReportAck
+	121, // 104: forestall.v1.ConnectResponse.redirect:type_name -> forestall.v1.Redirect
+	109, // 105: forestall.v1.ConnectResponse.cross_site:type_name -> forestall.v1.Assignment
+	117, // 106: forestall.v1.ConnectResponse.valid_epochs:type_name -> forestall.v1.ValidEpochs
+	113, // 107: forestall.v1.Assignment.resources:type_name -> forestall.v1.AssignedResource
+	172, // 108: forestall.v1.Assignment.routes:type_name -> forestall.v1.Route
+	137, // 109: forestall.v1.Assignment.evidence_ttl:type_name -> google.protobuf.Duration
+	111, // 110: forestall.v1.Assignment.members:type_name -> forestall.v1.Member
+	110, // 111: forestall.v1.Assignment.avoided:type_name -> forestall.v1.AvoidedEndpoint
+	112, // 112: forestall.v1.Member.copies:type_name -> forestall.v1.DatabaseCopy
+	150, // 113: forestall.v1.AssignedResource.resource:type_name -> forestall.v1.Resource
+	137, // 114: forestall.v1.Task.timeout:type_name -> google.protobuf.Duration
+	171, // 115: forestall.v1.Task.min_position:type_name -> forestall.v1.Position
+	173, // 116: forestall.v1.Task.sync:type_name -> forestall.v1.Synchrony
+	174, // 117: forestall.v1.Task.vm:type_name -> forestall.v1.VMTask
+	152, // 118: forestall.v1.Task.target:type_name -> forestall.v1.RestoreTarget
+	120, // 119: forestall.v1.ReportAck.scores:type_name -> forestall.v1.EndpointScore
+	119, // 120: forestall.v1.ReportAck.near:type_name -> forestall.v1.NearShares
+	116, // 121: forestall.v1.ReportAck.hand_overs:type_name -> forestall.v1.HandOver
+	118, // 122: forestall.v1.ValidEpochs.epochs:type_name -> forestall.v1.ValidEpoch
+	137, // 123: forestall.v1.ValidEpoch.ttl:type_name -> google.protobuf.Duration
+	135, // 124: forestall.v1.NearShares.shares:type_name -> forestall.v1.NearShares.SharesEntry
+	175, // 125: forestall.v1.RenewRequest.watchdog:type_name -> forestall.v1.WatchdogRequest
+	137, // 126: forestall.v1.RenewResponse.ttl:type_name -> google.protobuf.Duration
+	111, // 127: forestall.v1.RenewResponse.members:type_name -> forestall.v1.Member
+	176, // 128: forestall.v1.RenewResponse.watchdog:type_name -> forestall.v1.WatchdogResponse
+	137, // 129: forestall.v1.PromiseRequest.ttl:type_name -> google.protobuf.Duration
+	137, // 130: forestall.v1.StandsResponse.left:type_name -> google.protobuf.Duration
+	5,   // 131: forestall.v1.ControlPlane.GetStatus:input_type -> forestall.v1.GetStatusRequest
+	8,   // 132: forestall.v1.ControlPlane.ListEnvironments:input_type -> forestall.v1.ListEnvironmentsRequest
+	10,  // 133: forestall.v1.ControlPlane.ApplyEnvironment:input_type -> forestall.v1.ApplyEnvironmentRequest
+	12,  // 134: forestall.v1.ControlPlane.DeleteEnvironment:input_type -> forestall.v1.DeleteEnvironmentRequest
+	14,  // 135: forestall.v1.ControlPlane.ListGroups:input_type -> forestall.v1.ListGroupsRequest
+	16,  // 136: forestall.v1.ControlPlane.GetGroup:input_type -> forestall.v1.GetGroupRequest
+	18,  // 137: forestall.v1.ControlPlane.ApplyGroup:input_type -> forestall.v1.ApplyGroupRequest
+	20,  // 138: forestall.v1.ControlPlane.DeleteGroup:input_type -> forestall.v1.DeleteGroupRequest
+	22,  // 139: forestall.v1.ControlPlane.StartOperation:input_type -> forestall.v1.StartOperationRequest
+	24,  // 140: forestall.v1.ControlPlane.ListOperations:input_type -> forestall.v1.ListOperationsRequest
+	26,  // 141: forestall.v1.ControlPlane.GetOperation:input_type -> forestall.v1.GetOperationRequest
+	28,  // 142: forestall.v1.ControlPlane.ApproveOperation:input_type -> forestall.v1.ApproveOperationRequest
+	30,  // 143: forestall.v1.ControlPlane.PauseOperation:input_type -> forestall.v1.PauseOperationRequest
+	32,  // 144: forestall.v1.ControlPlane.CancelOperation:input_type -> forestall.v1.CancelOperationRequest
+	34,  // 145: forestall.v1.ControlPlane.MarkOutcome:input_type -> forestall.v1.MarkOutcomeRequest
+	36,  // 146: forestall.v1.ControlPlane.ListModels:input_type -> forestall.v1.ListModelsRequest
+	38,  // 147: forestall.v1.ControlPlane.GetModel:input_type -> forestall.v1.GetModelRequest
+	40,  // 148: forestall.v1.ControlPlane.AddModel:input_type -> forestall.v1.AddModelRequest
+	42,  // 149: forestall.v1.ControlPlane.PromoteModel:input_type -> forestall.v1.PromoteModelRequest
+	44,  // 150: forestall.v1.ControlPlane.DemoteModel:input_type -> forestall.v1.DemoteModelRequest
+	46,  // 151: forestall.v1.ControlPlane.ListResources:input_type -> forestall.v1.ListResourcesRequest
+	48,  // 152: forestall.v1.ControlPlane.GetResource:input_type -> forestall.v1.GetResourceRequest
+	50,  // 153: forestall.v1.ControlPlane.ListNodes:input_type -> forestall.v1.ListNodesRequest
+	52,  // 154: forestall.v1.ControlPlane.GetNode:input_type -> forestall.v1.GetNodeRequest
+	54,  // 155: forestall.v1.ControlPlane.RemoveNode:input_type -> forestall.v1.RemoveNodeRequest
+	56,  // 156: forestall.v1.ControlPlane.ListServers:input_type -> forestall.v1.ListServersRequest
+	58,  // 157: forestall.v1.ControlPlane.RemoveServer:input_type -> forestall.v1.RemoveServerRequest
+	60,  // 158: forestall.v1.ControlPlane.TransferLeadership:input_type -> forestall.v1.TransferLeadershipRequest
+	62,  // 159: forestall.v1.ControlPlane.Plan:input_type -> forestall.v1.PlanRequest
+	64,  // 160: forestall.v1.ControlPlane.Explain:input_type -> forestall.v1.ExplainRequest
+	66,  // 161: forestall.v1.ControlPlane.ListDecisions:input_type -> forestall.v1.ListDecisionsRequest
+	68,  // 162: forestall.v1.ControlPlane.ListHolds:input_type -> forestall.v1.ListHoldsRequest
+	70,  // 163: forestall.v1.ControlPlane.SetHold:input_type -> forestall.v1.SetHoldRequest
+	72,  // 164: forestall.v1.ControlPlane.LiftHold:input_type -> forestall.v1.LiftHoldRequest
+	74,  // 165: forestall.v1.ControlPlane.ClearStorm:input_type -> forestall.v1.ClearStormRequest
+	76,  // 166: forestall.v1.ControlPlane.CreateToken:input_type -> forestall.v1.CreateTokenRequest
+	78,  // 167: forestall.v1.ControlPlane.ListTokens:input_type -> forestall.v1.ListTokensRequest
+	80,  // 168: forestall.v1.ControlPlane.RevokeToken:input_type -> forestall.v1.RevokeTokenRequest
+	95,  // 169: forestall.v1.ControlPlane.ListEvents:input_type -> forestall.v1.ListEventsRequest
+	82,  // 170: forestall.v1.ControlPlane.SaveSnapshot:input_type -> forestall.v1.SaveSnapshotRequest
+	84,  // 171: forestall.v1.ControlPlane.StageSnapshot:input_type -> forestall.v1.StageSnapshotRequest
+	86,  // 172: forestall.v1.ControlPlane.RestoreSnapshot:input_type -> forestall.v1.RestoreSnapshotRequest
+	90,  // 173: forestall.v1.ControlPlane.AcceptGroup:input_type -> forestall.v1.AcceptGroupRequest
+	93,  // 174: forestall.v1.ControlPlane.WaiveNode:input_type -> forestall.v1.WaiveNodeRequest
+	97,  // 175: forestall.v1.ControlPlane.Watch:input_type -> forestall.v1.WatchRequest
+	99,  // 176: forestall.v1.Enrollment.Enroll:input_type -> forestall.v1.EnrollRequest
+	101, // 177: forestall.v1.AgentLink.Connect:input_type -> forestall.v1.ConnectRequest
+	122, // 178: forestall.v1.AgentLink.Renew:input_type -> forestall.v1.RenewRequest
+	124, // 179: forestall.v1.AgentPeer.Promise:input_type -> forestall.v1.PromiseRequest
+	126, // 180: forestall.v1.AgentPeer.Acquit:input_type -> forestall.v1.AcquitRequest
+	130, // 181: forestall.v1.AgentPeer.Stands:input_type -> forestall.v1.StandsRequest
+	128, // 182: forestall.v1.AgentPeer.BreakGlass:input_type -> forestall.v1.BreakGlassRequest
+	3,   // 183: forestall.v1.AgentPeer.GetReplication:input_type -> forestall.v1.GetReplicationRequest
+	177, // 184: forestall.v1.AgentPeer.ReleaseWatchdog:input_type -> forestall.v1.ReleaseWatchdogRequest
+	1,   // 185: forestall.v1.AgentPeer.GetMetrics:input_type -> forestall.v1.GetMetricsRequest
+	6,   // 186: forestall.v1.ControlPlane.GetStatus:output_type -> forestall.v1.GetStatusResponse
+	9,   // 187: forestall.v1.ControlPlane.ListEnvironments:output_type -> forestall.v1.ListEnvironmentsResponse
+	11,  // 188: forestall.v1.ControlPlane.ApplyEnvironment:output_type -> forestall.v1.ApplyEnvironmentResponse
+	13,  // 189: forestall.v1.ControlPlane.DeleteEnvironment:output_type -> forestall.v1.DeleteEnvironmentResponse
+	15,  // 190: forestall.v1.ControlPlane.ListGroups:output_type -> forestall.v1.ListGroupsResponse
+	17,  // 191: forestall.v1.ControlPlane.GetGroup:output_type -> forestall.v1.GetGroupResponse
+	19,  // 192: forestall.v1.ControlPlane.ApplyGroup:output_type -> forestall.v1.ApplyGroupResponse
+	21,  // 193: forestall.v1.ControlPlane.DeleteGroup:output_type -> forestall.v1.DeleteGroupResponse
+	23,  // 194: forestall.v1.ControlPlane.StartOperation:output_type -> forestall.v1.StartOperationResponse
+	25,  // 195: forestall.v1.ControlPlane.ListOperations:output_type -> forestall.v1.ListOperationsResponse
+	27,  // 196: forestall.v1.ControlPlane.GetOperation:output_type -> forestall.v1.GetOperationResponse
+	29,  // 197: forestall.v1.ControlPlane.ApproveOperation:output_type -> forestall.v1.ApproveOperationResponse
+	31,  // 198: forestall.v1.ControlPlane.PauseOperation:output_type -> forestall.v1.PauseOperationResponse
+	33,  // 199: forestall.v1.ControlPlane.CancelOperation:output_type -> forestall.v1.CancelOperationResponse
+	35,  // 200: forestall.v1.ControlPlane.MarkOutcome:output_type -> forestall.v1.MarkOutcomeResponse
+	37,  // 201: forestall.v1.ControlPlane.ListModels:output_type -> forestall.v1.ListModelsResponse
+	39,  // 202: forestall.v1.ControlPlane.GetModel:output_type -> forestall.v1.GetModelResponse
+	41,  // 203: forestall.v1.ControlPlane.AddModel:output_type -> forestall.v1.AddModelResponse
+	43,  // 204: forestall.v1.ControlPlane.PromoteModel:output_type -> forestall.v1.PromoteModelResponse
+	45,  // 205: forestall.v1.ControlPlane.DemoteModel:output_type -> forestall.v1.DemoteModelResponse
+	47,  // 206: forestall.v1.ControlPlane.ListResources:output_type -> forestall.v1.ListResourcesResponse
+	49,  // 207: forestall.v1.ControlPlane.GetResource:output_type -> forestall.v1.GetResourceResponse
+	51,  // 208: forestall.v1.ControlPlane.ListNodes:output_type -> forestall.v1.ListNodesResponse
+	53,  // 209: forestall.v1.ControlPlane.GetNode:output_type -> forestall.v1.GetNodeResponse
+	55,  // 210: forestall.v1.ControlPlane.RemoveNode:output_type -> forestall.v1.RemoveNodeResponse
+	57,  // 211: forestall.v1.ControlPlane.ListServers:output_type -> forestall.v1.ListServersResponse
+	59,  // 212: forestall.v1.ControlPlane.RemoveServer:output_type -> forestall.v1.RemoveServerResponse
+	61,  // 213: forestall.v1.ControlPlane.TransferLeadership:output_type -> forestall.v1.TransferLeadershipResponse
+	63,  // 214: forestall.v1.ControlPlane.Plan:output_type -> forestall.v1.PlanResponse
+	65,  // 215: forestall.v1.ControlPlane.Explain:output_type -> forestall.v1.ExplainResponse
+	67,  // 216: forestall.v1.ControlPlane.ListDecisions:output_type -> forestall.v1.ListDecisionsResponse
+	69,  // 217: forestall.v1.ControlPlane.ListHolds:output_type -> forestall.v1.ListHoldsResponse
+	71,  // 218: forestall.v1.ControlPlane.SetHold:output_type -> forestall.v1.SetHoldResponse
+	73,  // 219: forestall.v1.ControlPlane.LiftHold:output_type -> forestall.v1.LiftHoldResponse
+	75,  // 220: forestall.v1.ControlPlane.ClearStorm:output_type -> forestall.v1.ClearStormResponse
+	77,  // 221: forestall.v1.ControlPlane.CreateToken:output_type -> forestall.v1.CreateTokenResponse
+	79,  // 222: forestall.v1.ControlPlane.ListTokens:output_type -> forestall.v1.ListTokensResponse
+	81,  // 223: forestall.v1.ControlPlane.RevokeToken:output_type -> forestall.v1.RevokeTokenResponse
+	96,  // 224: forestall.v1.ControlPlane.ListEvents:output_type -> forestall.v1.ListEventsResponse
+	83,  // 225: forestall.v1.ControlPlane.SaveSnapshot:output_type -> forestall.v1.SaveSnapshotResponse
+	85,  // 226: forestall.v1.ControlPlane.StageSnapshot:output_type -> forestall.v1.StageSnapshotResponse
+	87,  // 227: forestall.v1.ControlPlane.RestoreSnapshot:output_type -> forestall.v1.RestoreSnapshotResponse
+	91,  // 228: forestall.v1.ControlPlane.AcceptGroup:output_type -> forestall.v1.AcceptGroupResponse
+	94,  // 229: forestall.v1.ControlPlane.WaiveNode:output_type -> forestall.v1.WaiveNodeResponse
+	98,  // 230: forestall.v1.ControlPlane.Watch:output_type -> forestall.v1.WatchResponse
+	100, // 231: forestall.v1.Enrollment.Enroll:output_type -> forestall.v1.EnrollResponse
+	108, // 232: forestall.v1.AgentLink.Connect:output_type -> forestall.v1.ConnectResponse
+	123, // 233: forestall.v1.AgentLink.Renew:output_type -> forestall.v1.RenewResponse
+	125, // 234: forestall.v1.AgentPeer.Promise:output_type -> forestall.v1.PromiseResponse
+	127, // 235: forestall.v1.AgentPeer.Acquit:output_type -> forestall.v1.AcquitResponse
+	131, // 236: forestall.v1.AgentPeer.Stands:output_type -> forestall.v1.StandsResponse
+	129, // 237: forestall.v1.AgentPeer.BreakGlass:output_type -> forestall.v1.BreakGlassResponse
+	4,   // 238: forestall.v1.AgentPeer.GetReplication:output_type -> forestall.v1.GetReplicationResponse
+	178, // 239: forestall.v1.AgentPeer.ReleaseWatchdog:output_type -> forestall.v1.ReleaseWatchdogResponse
+	2,   // 240: forestall.v1.AgentPeer.GetMetrics:output_type -> forestall.v1.GetMetricsResponse
+	186, // [186:241] is the sub-list for method output_type
+	131, // [131:186] is the sub-list for method input_type
+	131, // [131:131] is the sub-list for extension type_name
+	131, // [131:131] is the sub-list for extension extendee
+	0,   // [0:131] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_forestall_proto_init() }

@@ -44,6 +44,7 @@ type EnvironmentMove struct {
 	Groups        []*GroupMove           `protobuf:"bytes,13,rep,name=groups,proto3" json:"groups,omitempty"`     // in the order in which they start
 	Warnings      []string               `protobuf:"bytes,14,rep,name=warnings,proto3" json:"warnings,omitempty"` // such as cross-site groups that could not be included
 	Node          string                 `protobuf:"bytes,15,opt,name=node,proto3" json:"node,omitempty"`         // the drained node; empty for the whole environment
+	Resource      string                 `protobuf:"bytes,16,opt,name=resource,proto3" json:"resource,omitempty"` // set if only this resource of the node is drained
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -179,6 +180,13 @@ func (x *EnvironmentMove) GetWarnings() []string {
 func (x *EnvironmentMove) GetNode() string {
 	if x != nil {
 		return x.Node
+	}
+	return ""
+}
+
+func (x *EnvironmentMove) GetResource() string {
+	if x != nil {
+		return x.Resource
 	}
 	return ""
 }
@@ -331,9 +339,10 @@ type StartEnvironmentMoveRequest struct {
 	Reason        string               `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
 	RequestId     string               `protobuf:"bytes,7,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	ValidateOnly  bool                 `protobuf:"varint,8,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
-	Id            string               `protobuf:"bytes,9,opt,name=id,proto3" json:"id,omitempty"`        // set by servers, for the cross-site part of a move; omit it
-	Node          string               `protobuf:"bytes,10,opt,name=node,proto3" json:"node,omitempty"`   // limits a drain to this node of the environment
-	Lasts         *durationpb.Duration `protobuf:"bytes,11,opt,name=lasts,proto3" json:"lasts,omitempty"` // duration of a drain's maintenance; default: until it is ended
+	Id            string               `protobuf:"bytes,9,opt,name=id,proto3" json:"id,omitempty"`              // set by servers, for the cross-site part of a move; omit it
+	Node          string               `protobuf:"bytes,10,opt,name=node,proto3" json:"node,omitempty"`         // limits a drain to this node of the environment
+	Lasts         *durationpb.Duration `protobuf:"bytes,11,opt,name=lasts,proto3" json:"lasts,omitempty"`       // duration of a drain's maintenance; default: until it is ended
+	Resource      string               `protobuf:"bytes,12,opt,name=resource,proto3" json:"resource,omitempty"` // limits a drain to this resource of the environment
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -443,6 +452,13 @@ func (x *StartEnvironmentMoveRequest) GetLasts() *durationpb.Duration {
 		return x.Lasts
 	}
 	return nil
+}
+
+func (x *StartEnvironmentMoveRequest) GetResource() string {
+	if x != nil {
+		return x.Resource
+	}
+	return ""
 }
 
 type StartEnvironmentMoveResponse struct {
@@ -797,7 +813,7 @@ var File_forestall_v1_moves_proto protoreflect.FileDescriptor
 
 const file_forestall_v1_moves_proto_rawDesc = "" +
 	"\n" +
-	"\x18forestall/v1/moves.proto\x12\fforestall.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf4\x03\n" +
+	"\x18forestall/v1/moves.proto\x12\fforestall.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x90\x04\n" +
 	"\x0fEnvironmentMove\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12 \n" +
 	"\venvironment\x18\x02 \x01(\tR\venvironment\x12\x12\n" +
@@ -816,7 +832,8 @@ const file_forestall_v1_moves_proto_rawDesc = "" +
 	"\bended_at\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\aendedAt\x12/\n" +
 	"\x06groups\x18\r \x03(\v2\x17.forestall.v1.GroupMoveR\x06groups\x12\x1a\n" +
 	"\bwarnings\x18\x0e \x03(\tR\bwarnings\x12\x12\n" +
-	"\x04node\x18\x0f \x01(\tR\x04node\"\xd1\x02\n" +
+	"\x04node\x18\x0f \x01(\tR\x04node\x12\x1a\n" +
+	"\bresource\x18\x10 \x01(\tR\bresource\"\xd1\x02\n" +
 	"\tGroupMove\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x14\n" +
 	"\x05state\x18\x02 \x01(\tR\x05state\x12\x16\n" +
@@ -834,7 +851,7 @@ const file_forestall_v1_moves_proto_rawDesc = "" +
 	"\n" +
 	"lost_bytes\x18\v \x01(\x04R\tlostBytes\x12\x1d\n" +
 	"\n" +
-	"cross_site\x18\f \x01(\bR\tcrossSite\"\xdf\x02\n" +
+	"cross_site\x18\f \x01(\bR\tcrossSite\"\xfb\x02\n" +
 	"\x1bStartEnvironmentMoveRequest\x12 \n" +
 	"\venvironment\x18\x01 \x01(\tR\venvironment\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x0e\n" +
@@ -849,7 +866,8 @@ const file_forestall_v1_moves_proto_rawDesc = "" +
 	"\x02id\x18\t \x01(\tR\x02id\x12\x12\n" +
 	"\x04node\x18\n" +
 	" \x01(\tR\x04node\x12/\n" +
-	"\x05lasts\x18\v \x01(\v2\x19.google.protobuf.DurationR\x05lasts\"Q\n" +
+	"\x05lasts\x18\v \x01(\v2\x19.google.protobuf.DurationR\x05lasts\x12\x1a\n" +
+	"\bresource\x18\f \x01(\tR\bresource\"Q\n" +
 	"\x1cStartEnvironmentMoveResponse\x121\n" +
 	"\x04move\x18\x01 \x01(\v2\x1d.forestall.v1.EnvironmentMoveR\x04move\"o\n" +
 	"\x19GetEnvironmentMoveRequest\x12 \n" +

@@ -5090,6 +5090,7 @@ type Resource struct {
 	Diverged      bool            `protobuf:"varint,360,opt,name=diverged,proto3" json:"diverged,omitempty"`   // its data is from before a restore, so it cannot be promoted
 	Stopped       bool            `protobuf:"varint,390,opt,name=stopped,proto3" json:"stopped,omitempty"`     // a VM that was shut down because of libvirt.state
 	Revision      int32           `protobuf:"varint,410,opt,name=revision,proto3" json:"revision,omitempty"`   // process configuration that it runs
+	Code          string          `protobuf:"bytes,420,opt,name=code,proto3" json:"code,omitempty"`            // classifies the reason: own-limit, or empty
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5360,6 +5361,13 @@ func (x *Resource) GetRevision() int32 {
 		return x.Revision
 	}
 	return 0
+}
+
+func (x *Resource) GetCode() string {
+	if x != nil {
+		return x.Code
+	}
+	return ""
 }
 
 type Evidence struct {
@@ -6630,6 +6638,8 @@ type Operation struct {
 	DataSize      int64                `protobuf:"varint,252,opt,name=data_size,json=dataSize,proto3" json:"data_size,omitempty"`           // bytes that a pre-provision copies, if known
 	Target        *RestoreTarget       `protobuf:"bytes,360,opt,name=target,proto3" json:"target,omitempty"`                                // set for a restore
 	Progress      *RolloutProgress     `protobuf:"bytes,410,opt,name=progress,proto3" json:"progress,omitempty"`                            // set for a rollout that covers the whole group
+	Move          string               `protobuf:"bytes,420,opt,name=move,proto3" json:"move,omitempty"`                                    // drain, environment move or evacuation that started it
+	Code          string               `protobuf:"bytes,421,opt,name=code,proto3" json:"code,omitempty"`                                    // classifies the error: withdrawn, primary-not-serving, or empty
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6963,6 +6973,20 @@ func (x *Operation) GetProgress() *RolloutProgress {
 		return x.Progress
 	}
 	return nil
+}
+
+func (x *Operation) GetMove() string {
+	if x != nil {
+		return x.Move
+	}
+	return ""
+}
+
+func (x *Operation) GetCode() string {
+	if x != nil {
+		return x.Code
+	}
+	return ""
 }
 
 // RolloutProgress is the state of a rollout across the instances of its group.
@@ -7437,6 +7461,7 @@ type StepRecord struct {
 	Ended         *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=ended,proto3" json:"ended,omitempty"`
 	Message       string                 `protobuf:"bytes,4,opt,name=message,proto3" json:"message,omitempty"`
 	Attempts      int32                  `protobuf:"varint,5,opt,name=attempts,proto3" json:"attempts,omitempty"` // including the current attempt; 0 means 1
+	Paused        *durationpb.Duration   `protobuf:"bytes,6,opt,name=paused,proto3" json:"paused,omitempty"`      // how long a live migration paused the guest, if known
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7504,6 +7529,13 @@ func (x *StepRecord) GetAttempts() int32 {
 		return x.Attempts
 	}
 	return 0
+}
+
+func (x *StepRecord) GetPaused() *durationpb.Duration {
+	if x != nil {
+		return x.Paused
+	}
+	return nil
 }
 
 type Outcome struct {
@@ -11946,7 +11978,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x06policy\x18\x02 \x01(\tR\x06policy\x12\x1c\n" +
 	"\tconfirmed\x18\x03 \x01(\x04R\tconfirmed\x12\x1b\n" +
 	"\tsite_only\x18\x04 \x01(\bR\bsiteOnly\x12!\n" +
-	"\fsuspended_at\x18\x05 \x01(\x04R\vsuspendedAt\"\x82\t\n" +
+	"\fsuspended_at\x18\x05 \x01(\x04R\vsuspendedAt\"\x97\t\n" +
 	"\bResource\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\tR\x05group\x12\x12\n" +
@@ -11984,7 +12016,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\alagging\x18\xd6\x02 \x01(\bR\alagging\x12\x1b\n" +
 	"\bdiverged\x18\xe8\x02 \x01(\bR\bdiverged\x12\x19\n" +
 	"\astopped\x18\x86\x03 \x01(\bR\astopped\x12\x1b\n" +
-	"\brevision\x18\x9a\x03 \x01(\x05R\brevision\"\xd9\x03\n" +
+	"\brevision\x18\x9a\x03 \x01(\x05R\brevision\x12\x13\n" +
+	"\x04code\x18\xa4\x03 \x01(\tR\x04code\"\xd9\x03\n" +
 	"\bEvidence\x12\x1a\n" +
 	"\bresource\x18\x01 \x01(\tR\bresource\x12\x16\n" +
 	"\x06signal\x18\x02 \x01(\tR\x06signal\x12\x18\n" +
@@ -12102,7 +12135,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\amembers\x18\x02 \x03(\tR\amembers\">\n" +
 	"\bPosition\x12\x1a\n" +
 	"\btimeline\x18\x01 \x01(\rR\btimeline\x12\x16\n" +
-	"\x06offset\x18\x02 \x01(\x04R\x06offset\"\xa3\f\n" +
+	"\x06offset\x18\x02 \x01(\x04R\x06offset\"\xcd\f\n" +
 	"\tOperation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x14\n" +
@@ -12153,7 +12186,9 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\ahorizon\x18\xfb\x01 \x01(\v2\x19.google.protobuf.DurationR\ahorizon\x12\x1c\n" +
 	"\tdata_size\x18\xfc\x01 \x01(\x03R\bdataSize\x124\n" +
 	"\x06target\x18\xe8\x02 \x01(\v2\x1b.forestall.v1.RestoreTargetR\x06target\x12:\n" +
-	"\bprogress\x18\x9a\x03 \x01(\v2\x1d.forestall.v1.RolloutProgressR\bprogress\x1a:\n" +
+	"\bprogress\x18\x9a\x03 \x01(\v2\x1d.forestall.v1.RolloutProgressR\bprogress\x12\x13\n" +
+	"\x04move\x18\xa4\x03 \x01(\tR\x04move\x12\x13\n" +
+	"\x04code\x18\xa5\x03 \x01(\tR\x04code\x1a:\n" +
 	"\fWeightsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x05R\x05value:\x028\x01\"\xa7\x02\n" +
@@ -12194,14 +12229,15 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x04gate\x18\x05 \x01(\tR\x04gate\x121\n" +
 	"\x06mirror\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\x06mirror\x12\x1a\n" +
 	"\bbaseline\x18\a \x01(\bR\bbaseline\x12.\n" +
-	"\awindows\x18F \x03(\v2\x14.forestall.v1.WindowR\awindows\"\xba\x01\n" +
+	"\awindows\x18F \x03(\v2\x14.forestall.v1.WindowR\awindows\"\xed\x01\n" +
 	"\n" +
 	"StepRecord\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x120\n" +
 	"\x05began\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05began\x120\n" +
 	"\x05ended\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x05ended\x12\x18\n" +
 	"\amessage\x18\x04 \x01(\tR\amessage\x12\x1a\n" +
-	"\battempts\x18\x05 \x01(\x05R\battempts\"\x9b\x01\n" +
+	"\battempts\x18\x05 \x01(\x05R\battempts\x121\n" +
+	"\x06paused\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\x06paused\"\x9b\x01\n" +
 	"\aOutcome\x12\x14\n" +
 	"\x05label\x18\x01 \x01(\tR\x05label\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x126\n" +
@@ -12897,65 +12933,66 @@ var file_forestall_v1_types_proto_depIdxs = []int32{
 	44,  // 175: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
 	129, // 176: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
 	129, // 177: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
-	128, // 178: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
-	129, // 179: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
-	129, // 180: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
-	75,  // 181: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
-	130, // 182: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
-	73,  // 183: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
-	128, // 184: forestall.v1.Decision.horizon:type_name -> google.protobuf.Duration
-	129, // 185: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
-	129, // 186: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
-	129, // 187: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
-	129, // 188: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
-	129, // 189: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
-	79,  // 190: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
-	80,  // 191: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
-	80,  // 192: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
-	129, // 193: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
-	73,  // 194: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
-	128, // 195: forestall.v1.Alarm.horizon:type_name -> google.protobuf.Duration
-	129, // 196: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
-	129, // 197: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
-	29,  // 198: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
-	84,  // 199: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
-	129, // 200: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
-	88,  // 201: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
-	86,  // 202: forestall.v1.RouterStatus.reads:type_name -> forestall.v1.ReadStatus
-	89,  // 203: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
-	128, // 204: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
-	91,  // 205: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
-	129, // 206: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
-	130, // 207: forestall.v1.Event.object:type_name -> google.protobuf.Struct
-	128, // 208: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
-	129, // 209: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	129, // 210: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	97,  // 211: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
-	104, // 212: forestall.v1.JoinToken.scope:type_name -> forestall.v1.AccessScope
-	129, // 213: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
-	129, // 214: forestall.v1.Protection.checked_at:type_name -> google.protobuf.Timestamp
-	99,  // 215: forestall.v1.Protection.environment:type_name -> forestall.v1.ProtectionLevel
-	129, // 216: forestall.v1.ProtectionLevel.checked_at:type_name -> google.protobuf.Timestamp
-	128, // 217: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
-	102, // 218: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
-	105, // 219: forestall.v1.AccessScope.roles:type_name -> forestall.v1.RoleBinding
-	107, // 220: forestall.v1.LibvirtSpec.adopt:type_name -> forestall.v1.LibvirtAdopt
-	127, // 221: forestall.v1.LibvirtSpec.sizes:type_name -> forestall.v1.LibvirtSpec.SizesEntry
-	128, // 222: forestall.v1.LibvirtSpec.stop_grace:type_name -> google.protobuf.Duration
-	109, // 223: forestall.v1.LibvirtSpec.migration:type_name -> forestall.v1.MigrationSpec
-	128, // 224: forestall.v1.LibvirtSpec.reset_after:type_name -> google.protobuf.Duration
-	128, // 225: forestall.v1.MigrationSpec.timeout:type_name -> google.protobuf.Duration
-	128, // 226: forestall.v1.MigrationSpec.max_downtime:type_name -> google.protobuf.Duration
-	128, // 227: forestall.v1.RemedySpec.timeout:type_name -> google.protobuf.Duration
-	129, // 228: forestall.v1.RemedyAttempt.at:type_name -> google.protobuf.Timestamp
-	114, // 229: forestall.v1.RestoreSpec.from:type_name -> forestall.v1.PgBackRestSpec
-	116, // 230: forestall.v1.RestoreSpec.target:type_name -> forestall.v1.RestoreTarget
-	108, // 231: forestall.v1.LibvirtSpec.SizesEntry.value:type_name -> forestall.v1.VMSize
-	232, // [232:232] is the sub-list for method output_type
-	232, // [232:232] is the sub-list for method input_type
-	232, // [232:232] is the sub-list for extension type_name
-	232, // [232:232] is the sub-list for extension extendee
-	0,   // [0:232] is the sub-list for field type_name
+	128, // 178: forestall.v1.StepRecord.paused:type_name -> google.protobuf.Duration
+	128, // 179: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
+	129, // 180: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
+	129, // 181: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
+	75,  // 182: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
+	130, // 183: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
+	73,  // 184: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
+	128, // 185: forestall.v1.Decision.horizon:type_name -> google.protobuf.Duration
+	129, // 186: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
+	129, // 187: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
+	129, // 188: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
+	129, // 189: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
+	129, // 190: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
+	79,  // 191: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
+	80,  // 192: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
+	80,  // 193: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
+	129, // 194: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
+	73,  // 195: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
+	128, // 196: forestall.v1.Alarm.horizon:type_name -> google.protobuf.Duration
+	129, // 197: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
+	129, // 198: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
+	29,  // 199: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
+	84,  // 200: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
+	129, // 201: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
+	88,  // 202: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
+	86,  // 203: forestall.v1.RouterStatus.reads:type_name -> forestall.v1.ReadStatus
+	89,  // 204: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
+	128, // 205: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
+	91,  // 206: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
+	129, // 207: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
+	130, // 208: forestall.v1.Event.object:type_name -> google.protobuf.Struct
+	128, // 209: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
+	129, // 210: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	129, // 211: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	97,  // 212: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
+	104, // 213: forestall.v1.JoinToken.scope:type_name -> forestall.v1.AccessScope
+	129, // 214: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
+	129, // 215: forestall.v1.Protection.checked_at:type_name -> google.protobuf.Timestamp
+	99,  // 216: forestall.v1.Protection.environment:type_name -> forestall.v1.ProtectionLevel
+	129, // 217: forestall.v1.ProtectionLevel.checked_at:type_name -> google.protobuf.Timestamp
+	128, // 218: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
+	102, // 219: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
+	105, // 220: forestall.v1.AccessScope.roles:type_name -> forestall.v1.RoleBinding
+	107, // 221: forestall.v1.LibvirtSpec.adopt:type_name -> forestall.v1.LibvirtAdopt
+	127, // 222: forestall.v1.LibvirtSpec.sizes:type_name -> forestall.v1.LibvirtSpec.SizesEntry
+	128, // 223: forestall.v1.LibvirtSpec.stop_grace:type_name -> google.protobuf.Duration
+	109, // 224: forestall.v1.LibvirtSpec.migration:type_name -> forestall.v1.MigrationSpec
+	128, // 225: forestall.v1.LibvirtSpec.reset_after:type_name -> google.protobuf.Duration
+	128, // 226: forestall.v1.MigrationSpec.timeout:type_name -> google.protobuf.Duration
+	128, // 227: forestall.v1.MigrationSpec.max_downtime:type_name -> google.protobuf.Duration
+	128, // 228: forestall.v1.RemedySpec.timeout:type_name -> google.protobuf.Duration
+	129, // 229: forestall.v1.RemedyAttempt.at:type_name -> google.protobuf.Timestamp
+	114, // 230: forestall.v1.RestoreSpec.from:type_name -> forestall.v1.PgBackRestSpec
+	116, // 231: forestall.v1.RestoreSpec.target:type_name -> forestall.v1.RestoreTarget
+	108, // 232: forestall.v1.LibvirtSpec.SizesEntry.value:type_name -> forestall.v1.VMSize
+	233, // [233:233] is the sub-list for method output_type
+	233, // [233:233] is the sub-list for method input_type
+	233, // [233:233] is the sub-list for extension type_name
+	233, // [233:233] is the sub-list for extension extendee
+	0,   // [0:233] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_types_proto_init() }

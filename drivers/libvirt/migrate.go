@@ -42,7 +42,8 @@ func (d *Driver) Migrate(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 	defer endCalls()
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(finishWithin, endCalls) })()
 
-	return d.task(calls, ref, "migrate", func(v *vm, _ context.Context) (string, error) {
+	var paused time.Duration
+	res, err := d.task(calls, ref, "migrate", func(v *vm, _ context.Context) (string, error) {
 		if err := v.checkNoJob(); err != nil {
 			return "", err
 		}
@@ -71,11 +72,14 @@ func (d *Driver) Migrate(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 			}
 			return "", cmp.Or(context.Cause(ctx), err)
 		}
-		summary := m.summary()
+		summary, pause := m.summary()
+		paused = pause
 		v.attachSnapshots(calls, m.peer)
 		m.announce(calls)
 		return summary, nil
 	})
+	res.Paused = paused
+	return res, err
 }
 
 // migration is one attempt to move a VM from this node.
@@ -272,11 +276,13 @@ func (m *migration) watch(ctx context.Context, abort context.CancelCauseFunc, co
 	}
 }
 
-func (m *migration) summary() string {
+// summary describes the finished migration. paused is 0 only if libvirt does not report it.
+func (m *migration) summary() (text string, paused time.Duration) {
 	_, params, _ := m.peer.DomainGetJobStats(m.domain(), lv.DomainJobStatsCompleted|lv.DomainJobStatsKeepCompleted)
 	stats := virt.Numbers(params)
 	if _, known := stats["downtime"]; !known {
-		return "the VM runs on " + string(m.ref.VM.Node)
+		return "the VM runs on " + string(m.ref.VM.Node), 0
 	}
-	return fmt.Sprintf("copied %.0f MiB in %.1f s; the guest was paused for %.0f ms", stats["data_processed"]/(1<<20), stats["time_elapsed"]/1000, stats["downtime"])
+	paused = time.Duration(max(1, stats["downtime"])) * time.Millisecond
+	return fmt.Sprintf("copied %.0f MiB in %.1f s; the guest was paused for %.0f ms", stats["data_processed"]/(1<<20), stats["time_elapsed"]/1000, stats["downtime"]), paused
 }

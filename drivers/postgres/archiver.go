@@ -73,7 +73,7 @@ func (d *Driver) checkArchiver(ctx context.Context, ref drivers.Ref, p resourceD
 			return ""
 		}
 	}
-	return fmt.Sprintf("; warning: WAL archiving made no progress for %v, so the shutdown will not wait for it; check archive_command", d.archiverTimeout)
+	return fmt.Sprintf("WAL archiving made no progress for %v, so the shutdown will not wait for it; check archive_command", d.archiverTimeout)
 }
 
 // heldByArchiver reports whether a stuck archiver is all that delays a shutdown: the

@@ -38,9 +38,9 @@ func (d *Driver) checkCutover(ctx context.Context, ref drivers.Ref, p resourceDi
 	case err != nil:
 		return drivers.Result{}, fmt.Errorf("read the standby's WAL: %w", err)
 	case !final.Known():
-		return drivers.Result{Message: "the standby may lack writes; warning: it has not received the shutdown checkpoint of " + ref.Source + remedy}, nil
+		return withWarnings("the standby may lack writes", "it has not received the shutdown checkpoint of "+ref.Source+remedy), nil
 	case !errors.Is(dialErr, syscall.ECONNREFUSED):
-		return drivers.Result{Message: "the standby may lack writes; warning: " + ref.Source + " is unreachable and may have been restarted" + remedy}, nil
+		return withWarnings("the standby may lack writes", ref.Source+" is unreachable and may have been restarted"+remedy), nil
 	default:
 		return drivers.Result{Position: final, Message: fmt.Sprintf("%s shut down at %s, and the standby has all its WAL", ref.Source, final)}, nil
 	}

@@ -42,7 +42,7 @@ func (d *Driver) checkDestination(ctx context.Context, ref drivers.Ref, p resour
 			if err == nil && problem == "" {
 				var warnings string
 				problem, warnings, err = physicalSlotProblem(ctx, ref, primary, standby)
-				note += warnings
+				note = joinWarnings(note, warnings)
 			}
 			if err == nil && problem == "" {
 				problem, err = libraryMismatch(ctx, primary, standby)
@@ -113,7 +113,7 @@ func slotProblem(ctx context.Context, p resourceDir, primary, standby *pgx.Conn)
 		return "", "", err
 	}
 	if !p.syncsSlots() {
-		return "", fmt.Sprintf("; warning: logical slots do not survive a move before PostgreSQL %d; create these again on the new primary: %s", slotSyncVersion, strings.Join(slots, ", ")), nil
+		return "", fmt.Sprintf("logical slots do not survive a move before PostgreSQL %d; create these again on the new primary: %s", slotSyncVersion, strings.Join(slots, ", ")), nil
 	}
 	plain, err := texts(ctx, primary, logical+" AND NOT failover ORDER BY 1")
 	if err != nil {

@@ -3,6 +3,7 @@ package postgres
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -126,9 +127,9 @@ func (d *Driver) Prepare(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 			open, err = checkTransactions(ctx, c, ref.Spec.Postgres)
 			return err
 		})
-		return drivers.Result{Message: "the checks passed" + open + warning}, ref.Wrap("prepare", err)
+		return withWarnings("the checks passed", open, warning), ref.Wrap("prepare", err)
 	}
-	warning += d.checkArchiver(ctx, ref, p)
+	stuck := d.checkArchiver(ctx, ref, p)
 	if err := d.pool.use(ctx, ref, p, r.Port, func(c *pgx.Conn) error {
 		_, _, err := awaitTransactions(ctx, c, ref, longTransaction, 0)
 		return err
@@ -144,7 +145,23 @@ func (d *Driver) Prepare(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 	}); err != nil {
 		return drivers.Result{}, ref.Wrap("prepare", err)
 	}
-	return drivers.Result{Address: r.Address(ref.Host), Message: fmt.Sprintf("checkpoint took %v", time.Since(began).Round(time.Millisecond)) + warning}, nil
+	res := withWarnings(fmt.Sprintf("checkpoint took %v", time.Since(began).Round(time.Millisecond)), warning, stuck)
+	res.Address = r.Address(ref.Host)
+	return res, nil
+}
+
+// withWarnings returns a result with the warnings that are not empty. Its message has them too,
+// because an operation records only that.
+func withWarnings(message string, warnings ...string) drivers.Result {
+	res := drivers.Result{Message: message, Warning: joinWarnings(warnings...)}
+	if res.Warning != "" {
+		res.Message += "; warning: " + res.Warning
+	}
+	return res
+}
+
+func joinWarnings(all ...string) string {
+	return strings.Join(slices.DeleteFunc(all, func(w string) bool { return w == "" }), "; ")
 }
 
 // checksOnly reports whether Prepare is called for a dry run.
@@ -182,7 +199,7 @@ func checkTransactions(ctx context.Context, c *pgx.Conn, spec *forestall.Postgre
 	case spec.LongTransactions == forestall.PostponeTheMove || len(overdue) > 0:
 		return "", fmt.Errorf("transactions are open: %s; end them, or change postgres.drain_for or postgres.long_transactions: %w", strings.Join(open, "; "), forestall.ErrRefused)
 	}
-	return fmt.Sprintf("; warning: transactions are open: %s; planned operations wait for them for up to %v %s", strings.Join(open, "; "), spec.DrainFor.D(), outcome), nil
+	return fmt.Sprintf("transactions are open: %s; planned operations wait for them for up to %v %s", strings.Join(open, "; "), spec.DrainFor.D(), outcome), nil
 }
 
 // Drain implements drivers.Driver. It waits for the transactions that are open when it

@@ -103,15 +103,15 @@ func physicalSlotProblem(ctx context.Context, ref drivers.Ref, primary, standby 
 		_, copied := copies[name]
 		switch lsn, unused := parseLSN(position); {
 		case !slices.Contains(ref.Spec.Postgres.Slots, name):
-			warnings = append(warnings, "; warning: physical slot "+name+" stays on the former primary; list it in postgres.slots, or drop it")
+			warnings = append(warnings, "physical slot "+name+" stays on the former primary; list it in postgres.slots, or drop it")
 		case !copied:
 			return "it lacks physical slot " + name + "; check its pending changes and its agent's version", "", nil
 		case unused == nil:
 			if has, err := sourceHasWAL(ctx, ref, lsn); err == nil && !has {
-				warnings = append(warnings, "; warning: the consumer of physical slot "+name+" needs older WAL than the standby has")
+				warnings = append(warnings, "the consumer of physical slot "+name+" needs older WAL than the standby has")
 			}
 		}
 	}
 	slices.Sort(warnings)
-	return "", strings.Join(warnings, ""), nil
+	return "", strings.Join(warnings, "; "), nil
 }

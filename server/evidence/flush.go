@@ -95,6 +95,6 @@ func (g *group) noteFlush(o forestall.Observed) {
 func (g *group) caughtUp(standby forestall.Observed) bool {
 	has := standby.Data.Received
 	return slices.ContainsFunc(g.recent, func(r primaryReport) bool {
-		return r.position.Known() && has.Timeline == r.position.Timeline && !has.Less(r.position)
+		return has.Contains(r.position)
 	})
 }

@@ -18,7 +18,7 @@ func withLag(samples []lagSample, written, received forestall.Position, at time.
 	if !written.Known() || !received.Known() {
 		return samples
 	}
-	lag := forestall.Bytes(written.Offset - min(written.Offset, received.Offset))
+	lag := received.Behind(written)
 	// A sample that is not larger than a later one can never be the peak.
 	samples = slices.DeleteFunc(samples, func(s lagSample) bool { return s.bytes <= lag || at.Sub(s.at) > recentWrites })
 	return append(samples, lagSample{lag, at})

@@ -27,7 +27,7 @@ func (h *history) add(p forestall.Position, at time.Time, keep time.Duration) {
 		return
 	}
 	h.samples = h.samples[:h.firstAfter(p)] // a restore can move the log back
-	if h.end().Timeline != p.Timeline {     // the time without a primary does not count as lag
+	if h.end().CompareTimeline(p) != 0 {    // the time without a primary does not count as lag
 		for i := range h.samples {
 			h.samples[i].at = h.samples[i].at.Add(at.Sub(h.until))
 		}
@@ -65,7 +65,7 @@ func (h *history) lag(replayed forestall.Position, at time.Time) (lag time.Durat
 func (h *history) lagBytes(replayed forestall.Position, at time.Time) forestall.Bytes {
 	for i, s := range slices.Backward(h.samples) {
 		if i == 0 || !s.at.After(at) {
-			return forestall.Bytes(s.position.Offset - min(s.position.Offset, replayed.Offset))
+			return replayed.Behind(s.position)
 		}
 	}
 	return 0

@@ -104,7 +104,7 @@ func (s *selection) observe(id forestall.ResourceID, o forestall.Observed, at ti
 		if at.Before(s.primaryAt) { // a late response about a former primary
 			return
 		}
-		if before := cmp.Or(s.primary.Replayed, s.log.end()); before.Known() && before.Timeline != o.Data.Replayed.Timeline {
+		if before := cmp.Or(s.primary.Replayed, s.log.end()); before.Known() && before.CompareTimeline(o.Data.Replayed) != 0 {
 			s.promotedAt = at
 		}
 		s.primary, s.primaryAt = *o.Data, at

@@ -1773,6 +1773,7 @@ type Transition struct {
 	Position      *Position              `protobuf:"bytes,16,opt,name=position,proto3" json:"position,omitempty"`
 	Lease         *Lease                 `protobuf:"bytes,17,opt,name=lease,proto3" json:"lease,omitempty"`
 	Compared      []*Reached             `protobuf:"bytes,18,rep,name=compared,proto3" json:"compared,omitempty"`
+	Code          string                 `protobuf:"bytes,19,opt,name=code,proto3" json:"code,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1931,6 +1932,13 @@ func (x *Transition) GetCompared() []*Reached {
 		return x.Compared
 	}
 	return nil
+}
+
+func (x *Transition) GetCode() string {
+	if x != nil {
+		return x.Code
+	}
+	return ""
 }
 
 // Reached is the replication position that a resource has flushed.
@@ -2319,6 +2327,7 @@ type AdvanceOperation struct {
 	Destination   string                 `protobuf:"bytes,6,opt,name=destination,proto3" json:"destination,omitempty"`
 	Undo          bool                   `protobuf:"varint,7,opt,name=undo,proto3" json:"undo,omitempty"`
 	Escalate      bool                   `protobuf:"varint,8,opt,name=escalate,proto3" json:"escalate,omitempty"`
+	Paused        int64                  `protobuf:"varint,9,opt,name=paused,proto3" json:"paused,omitempty"` // nanoseconds
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2409,6 +2418,13 @@ func (x *AdvanceOperation) GetEscalate() bool {
 	return false
 }
 
+func (x *AdvanceOperation) GetPaused() int64 {
+	if x != nil {
+		return x.Paused
+	}
+	return 0
+}
+
 type CommitEpoch struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Operation     string                 `protobuf:"bytes,1,opt,name=operation,proto3" json:"operation,omitempty"`
@@ -2485,6 +2501,7 @@ type EndOperation struct {
 	Outcome       []byte                 `protobuf:"bytes,4,opt,name=outcome,proto3" json:"outcome,omitempty"` // JSON; empty: none
 	Moved         bool                   `protobuf:"varint,5,opt,name=moved,proto3" json:"moved,omitempty"`
 	Drilled       bool                   `protobuf:"varint,6,opt,name=drilled,proto3" json:"drilled,omitempty"`
+	Code          string                 `protobuf:"bytes,7,opt,name=code,proto3" json:"code,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2559,6 +2576,13 @@ func (x *EndOperation) GetDrilled() bool {
 		return x.Drilled
 	}
 	return false
+}
+
+func (x *EndOperation) GetCode() string {
+	if x != nil {
+		return x.Code
+	}
+	return ""
 }
 
 type LabelOperation struct {
@@ -5376,7 +5400,7 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\toperation\x18\x04 \x01(\tR\toperation\"?\n" +
 	"\vAddResource\x12\x1a\n" +
 	"\bresource\x18\x01 \x01(\fR\bresource\x12\x14\n" +
-	"\x05claim\x18\x02 \x01(\tR\x05claim\"\xd7\x04\n" +
+	"\x05claim\x18\x02 \x01(\tR\x05claim\"\xeb\x04\n" +
 	"\n" +
 	"Transition\x12\x1a\n" +
 	"\bresource\x18\x01 \x01(\tR\bresource\x12\x18\n" +
@@ -5397,7 +5421,8 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\x06reason\x18\x0f \x01(\tR\x06reason\x127\n" +
 	"\bposition\x18\x10 \x01(\v2\x1b.forestall.wire.v1.PositionR\bposition\x12.\n" +
 	"\x05lease\x18\x11 \x01(\v2\x18.forestall.wire.v1.LeaseR\x05lease\x126\n" +
-	"\bcompared\x18\x12 \x03(\v2\x1a.forestall.wire.v1.ReachedR\bcompared\"^\n" +
+	"\bcompared\x18\x12 \x03(\v2\x1a.forestall.wire.v1.ReachedR\bcompared\x12\x12\n" +
+	"\x04code\x18\x13 \x01(\tR\x04code\"^\n" +
 	"\aReached\x12\x1a\n" +
 	"\bresource\x18\x01 \x01(\tR\bresource\x127\n" +
 	"\bposition\x18\x02 \x01(\v2\x1b.forestall.wire.v1.PositionR\bposition\"3\n" +
@@ -5419,7 +5444,7 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\x10ApproveOperation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05actor\x18\x02 \x01(\tR\x05actor\x12\x16\n" +
-	"\x06reason\x18\x03 \x01(\tR\x06reason\"\xca\x01\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\"\xe2\x01\n" +
 	"\x10AdvanceOperation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x12\x0e\n" +
@@ -5428,19 +5453,21 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\x06weight\x18\x05 \x01(\x05R\x06weight\x12 \n" +
 	"\vdestination\x18\x06 \x01(\tR\vdestination\x12\x12\n" +
 	"\x04undo\x18\a \x01(\bR\x04undo\x12\x1a\n" +
-	"\bescalate\x18\b \x01(\bR\bescalate\"\x90\x01\n" +
+	"\bescalate\x18\b \x01(\bR\bescalate\x12\x16\n" +
+	"\x06paused\x18\t \x01(\x03R\x06paused\"\x90\x01\n" +
 	"\vCommitEpoch\x12\x1c\n" +
 	"\toperation\x18\x01 \x01(\tR\toperation\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x14\n" +
 	"\x05proof\x18\x03 \x01(\tR\x05proof\x127\n" +
-	"\bposition\x18\x04 \x01(\v2\x1b.forestall.wire.v1.PositionR\bposition\"\x94\x01\n" +
+	"\bposition\x18\x04 \x01(\v2\x1b.forestall.wire.v1.PositionR\bposition\"\xa8\x01\n" +
 	"\fEndOperation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05state\x18\x02 \x01(\tR\x05state\x12\x14\n" +
 	"\x05error\x18\x03 \x01(\tR\x05error\x12\x18\n" +
 	"\aoutcome\x18\x04 \x01(\fR\aoutcome\x12\x14\n" +
 	"\x05moved\x18\x05 \x01(\bR\x05moved\x12\x18\n" +
-	"\adrilled\x18\x06 \x01(\bR\adrilled\":\n" +
+	"\adrilled\x18\x06 \x01(\bR\adrilled\x12\x12\n" +
+	"\x04code\x18\a \x01(\tR\x04code\":\n" +
 	"\x0eLabelOperation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aoutcome\x18\x02 \x01(\fR\aoutcome\">\n" +

@@ -20,7 +20,7 @@ func checkSpecChange(s fsm.State, spec forestall.GroupSpec) error {
 	next := forestall.Group{Spec: spec, Route: g.Route}
 	if (g.ExternalPrimary() == "") != (next.ExternalPrimary() == "") && len(s.ResourcesOf(spec.ID)) > 0 {
 		return fmt.Errorf("group %s: %w: %w", spec.ID, forestall.ErrInvalid, forestall.FieldErrors{{
-			Field: "postgres.standby_of", Value: next.ExternalPrimary(),
+			Field: next.Spec.Capabilities().Keys.ExternalPrimary, Value: next.ExternalPrimary(),
 			Remedy: "set it when you create the group, and remove it only after forestall group failover has promoted a copy",
 		}})
 	}

@@ -1,9 +1,9 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
@@ -35,7 +35,6 @@ func (rep *Replica) CheckOnNodes(ctx context.Context, state fsm.State, op forest
 	for _, t := range tasks {
 		g := forestall.Guard{Name: scheduler.GuardNodeCheck, Limit: "no objection from the driver", Lifts: "resolve this on " + string(t.Node)}
 		res := rep.awaitTask(ctx, t)
-		_, warning, warns := strings.Cut(res.Message, "warning: ")
 		switch {
 		case res.Refused:
 			g.Value = res.Message
@@ -46,10 +45,10 @@ func (rep *Replica) CheckOnNodes(ctx context.Context, state fsm.State, op forest
 			g.Value = fmt.Sprintf("%s was not checked: %s", t.Resource, res.Message)
 		case t.Verb == forestall.VerbCheckRestore:
 			g.OK, g.Value, g.Lifts = true, res.Message, ""
-		case warns:
-			g.Value = fmt.Sprintf("%s: %s", t.Resource, warning)
-		default:
-			g.OK, g.Value, g.Lifts = true, string(t.Resource)+" passed", ""
+		case res.Warning != "":
+			g.Value = fmt.Sprintf("%s: %s", t.Resource, res.Warning)
+		default: // an agent of an earlier release has its warnings only in the message
+			g.OK, g.Value, g.Lifts = true, fmt.Sprintf("%s: %s", t.Resource, cmp.Or(res.Message, "passed")), ""
 		}
 		guards = append(guards, g)
 	}

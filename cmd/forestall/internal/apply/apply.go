@@ -144,11 +144,8 @@ func applyGroup(ctx context.Context, env *cli.Env, c *client.Client, spec forest
 			render.Protection(w, r.GetGroup().GetProtection())
 			render.PendingChanges(w, r.GetGroup().GetResources()...)
 		}
-		if p := spec.Postgres; p != nil && p.Adopt != nil && len(r.GetGroup().GetRoute().GetEndpoints()) == 0 {
-			fmt.Fprintf(w, "to see what adoption changes and what blocks it, run this on %s: sudo forestall preflight postgres -f %s\n", p.Adopt.Node, file)
-		}
-		if redis := spec.Redis; redis != nil && redis.Adopt != nil && len(r.GetGroup().GetRoute().GetEndpoints()) == 0 {
-			fmt.Fprintf(w, "to see what blocks adoption, run this on %s: sudo forestall preflight redis -f %s\n", redis.Adopt.Node, file)
+		if can := spec.Capabilities(); can.Preflight && can.Adopt != nil && len(r.GetGroup().GetRoute().GetEndpoints()) == 0 {
+			fmt.Fprintf(w, "to check the server before its adoption, run this on %s: sudo forestall preflight %s -f %s\n", can.Adopt.Node, can.Driver, file)
 		}
 	})
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/api/client"
+	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
@@ -45,7 +46,7 @@ func waitUntilServed(ctx context.Context, env *cli.Env, c *client.Client, change
 			return format.If(!stopped, currentActivity(r)), nil
 		}
 		missing := unmetConditions(r, nodes)
-		watches := listedMembers(r.GetGroup()) > 0 && !strings.Contains(r.GetDecision().GetReason(), "guard autonomy")
+		watches := listedMembers(r.GetGroup()) > 0 && !blockedByAutonomy(r.GetDecision())
 		if missing != "" && !watches && r.GetGroup().GetSpec().GetPolicy().GetAutonomy() == string(forestall.Observe) {
 			return "", cli.WithHint(fmt.Errorf("group %s has autonomy observe, so nothing is started: %s: %w", id, missing, forestall.ErrRefused), "raise policy.autonomy, or omit --wait")
 		}
@@ -66,6 +67,21 @@ func waitUntilServed(ctx context.Context, env *cli.Env, c *client.Client, change
 		}
 		return missing, nil
 	})
+}
+
+// blockedByAutonomy reports whether the autonomy setting is the first obstacle to the planner's next step.
+func blockedByAutonomy(d *forestallpb.Decision) bool {
+	i := slices.IndexFunc(d.GetGuards(), func(g *forestallpb.Guard) bool { return !g.GetOk() })
+	return i >= 0 && d.GetGuards()[i].GetName() == "autonomy"
+}
+
+// capabilities returns those of the group's driver. They are empty if this program cannot read the spec.
+func capabilities(g *forestallpb.Group) forestall.Capabilities {
+	spec, err := convert.Record[forestall.GroupSpec](g.GetSpec())
+	if err != nil {
+		return forestall.Capabilities{}
+	}
+	return spec.Capabilities()
 }
 
 // listedMembers returns the number of endpoints or units in the group's spec.
@@ -89,7 +105,8 @@ func unadopted(g *forestallpb.Group) int {
 // An operator must remove the cause.
 func adoptionError(r *forestallpb.GetGroupResponse) string {
 	g := r.GetGroup()
-	adopts := g.GetSpec().GetPostgres().GetAdopt() != nil || g.GetSpec().GetRedis().GetAdopt() != nil
+	can := capabilities(g)
+	adopts := can.HoldsData && can.Adopt != nil
 	if unadopted(g) == 0 && (!adopts || len(g.GetRoute().GetEndpoints()) > 0) {
 		return ""
 	}
@@ -99,8 +116,7 @@ func adoptionError(r *forestallpb.GetGroupResponse) string {
 // firstCopyError returns why a new group could not be created from its backup or its external
 // primary, or "".
 func firstCopyError(r *forestallpb.GetGroupResponse) string {
-	p := r.GetGroup().GetSpec().GetPostgres()
-	if p.GetRestore() == nil && p.GetStandbyOf() == "" || len(r.GetGroup().GetRoute().GetEndpoints()) > 0 {
+	if can := capabilities(r.GetGroup()); !can.FromBackup && can.ExternalPrimary == "" || len(r.GetGroup().GetRoute().GetEndpoints()) > 0 {
 		return ""
 	}
 	return lastRollback(r)
@@ -120,7 +136,7 @@ func lastRollback(r *forestallpb.GetGroupResponse) string {
 // It returns "" if they do.
 func unmetConditions(r *forestallpb.GetGroupResponse, nodes []string) string {
 	g := r.GetGroup()
-	if from := g.GetSpec().GetPostgres().GetStandbyOf(); from != "" && len(g.GetRoute().GetEndpoints()) == 0 {
+	if from := capabilities(g).ExternalPrimary; from != "" && len(g.GetRoute().GetEndpoints()) == 0 {
 		copied := slices.ContainsFunc(g.GetResources(), func(x *forestallpb.Resource) bool { return x.GetState() == string(forestall.Standby) })
 		return format.If(!copied, "no copy replicates from "+from+" yet; "+currentActivity(r))
 	}

@@ -52,7 +52,7 @@ func Expose(log fsm.State, g forestall.Group, now time.Time, data func(forestall
 			remote++
 		}
 		if d := data(r.ID); d != nil && d.Source != "" {
-			behind := max(d.LagBytes, forestall.Bytes(written.Offset-min(written.Offset, d.Received.Offset)))
+			behind := max(d.LagBytes, d.Received.Behind(written))
 			if e.RPO == RPOUnknown || behind < e.LagBytes {
 				e.RPO, e.Lag, e.LagBytes = RPOLag, d.Lag, behind
 			}
