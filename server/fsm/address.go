@@ -6,9 +6,6 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 )
 
-// AddressChanges enables SetAddress.
-const AddressChanges FeatureVersion = 6
-
 // EventResourceAddress is the kind of event that SetAddress emits.
 const EventResourceAddress = "resource.address"
 

@@ -8,21 +8,6 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 )
 
-// Capacity enables host providers, the standby optimiser and environment spend limits.
-const Capacity FeatureVersion = 5
-
-func needsCapacity(c Command) bool {
-	switch c := c.(type) {
-	case PutHost, PutUsage, PutLedger:
-		return true
-	case PutEnvironment:
-		return c.Environment.UsesCapacityOptions()
-	case PutGroup:
-		return c.Spec.UsesCapacityOptions()
-	}
-	return false
-}
-
 // EventStandbyTarget is emitted when the optimiser changes a group's StandbyTarget.
 const EventStandbyTarget = "group.standby_target"
 

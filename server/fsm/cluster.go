@@ -18,6 +18,9 @@ func (t *tx) initCluster(c InitCluster) error {
 	t.cluster.ID, t.cluster.LeaseTTL = c.ID, c.LeaseTTL
 	t.emit(EventClusterChanged, info, forestall.Event{}, nil, "cluster %s has lease TTL %s", c.ID, c.LeaseTTL)
 	if c.Rules > t.cluster.Rules {
+		if c.Rules >= ReasonCodes && !t.Has(ReasonCodes) {
+			t.storeCodes()
+		}
 		t.cluster.Rules = c.Rules
 		t.emit(EventClusterChanged, info, forestall.Event{}, nil, "cluster %s is now at feature version %d; servers that do not support it will stop", c.ID, c.Rules)
 	}

@@ -183,7 +183,7 @@ func checkTransition(c Transition) error {
 		checkEnum("health", c.Health, forestall.Healthy, forestall.HealthDegraded, forestall.HealthFailed, forestall.Unknown),
 		checkEnum("phase", c.Phase, forestall.Steady, forestall.Provisioning, forestall.Activating, forestall.Draining, forestall.Fencing, forestall.Quarantine, forestall.Retiring, forestall.Baseline),
 		checkEnum("tier", c.Tier, forestall.Cold, forestall.Warm, forestall.Hot),
-		checkProof(c.Proof))
+		checkProof(c.Proof), checkCode(c.Code))
 }
 
 func checkProof(p Proof) error {
@@ -267,7 +267,7 @@ func encodeCommand(c Command) (*wire.Command, error) {
 		w.Body = &wire.Command_Transition{Transition: &wire.Transition{
 			Resource: string(c.Resource), Trigger: string(c.Trigger), Role: string(c.Role), Health: string(c.Health), Phase: string(c.Phase),
 			Tier: string(c.Tier), Address: c.Address, Operation: string(c.Operation), Epoch: c.Epoch, Proof: string(c.Proof),
-			ReadyAt: encodeTime(c.ReadyAt), HoldDown: encodeTime(c.HoldDown), Observers: observers, Hard: c.Hard, Reason: c.Reason,
+			ReadyAt: encodeTime(c.ReadyAt), HoldDown: encodeTime(c.HoldDown), Observers: observers, Hard: c.Hard, Reason: c.Reason, Code: string(c.Code),
 			Position: encodePosition(c.Position), Lease: encodeLease(c.Lease), Compared: encodeFlushed(c.Compared),
 		}}
 	case RemoveResource:
@@ -282,12 +282,12 @@ func encodeCommand(c Command) (*wire.Command, error) {
 		}
 		w.Body = &wire.Command_AdvanceOperation{AdvanceOperation: &wire.AdvanceOperation{
 			Id: string(c.ID), From: c.From, To: c.To, Message: c.Message, Weight: int32(c.Weight), // range checked above
-			Destination: string(c.Destination), Undo: c.Undo, Escalate: c.Escalate,
+			Destination: string(c.Destination), Undo: c.Undo, Escalate: c.Escalate, Paused: int64(c.Paused),
 		}}
 	case CommitEpoch:
 		w.Body = &wire.Command_CommitEpoch{CommitEpoch: &wire.CommitEpoch{Operation: string(c.Operation), Epoch: c.Epoch, Proof: string(c.Proof), Position: encodePosition(c.Position)}}
 	case EndOperation:
-		out := &wire.EndOperation{Id: string(c.ID), State: string(c.State), Error: c.Error, Moved: c.Moved, Drilled: c.Drilled}
+		out := &wire.EndOperation{Id: string(c.ID), State: string(c.State), Error: c.Error, Moved: c.Moved, Drilled: c.Drilled, Code: string(c.Code)}
 		if c.Outcome != nil {
 			out.Outcome = text(c.Outcome)
 		}
@@ -517,7 +517,7 @@ func decodeCommand(w *wire.Command) (Command, error) {
 		c := Transition{
 			Resource: forestall.ResourceID(m.Resource), Trigger: Trigger(m.Trigger), Role: forestall.Role(m.Role), Health: forestall.Health(m.Health),
 			Phase: forestall.Phase(m.Phase), Tier: forestall.Tier(m.Tier), Address: m.Address, Operation: forestall.OperationID(m.Operation),
-			Epoch: m.Epoch, Proof: Proof(m.Proof), ReadyAt: readyAt, HoldDown: holdDown, Hard: m.Hard, Reason: m.Reason,
+			Epoch: m.Epoch, Proof: Proof(m.Proof), ReadyAt: readyAt, HoldDown: holdDown, Hard: m.Hard, Reason: m.Reason, Code: forestall.ReasonCode(m.Code),
 			Position: decodePosition(m.Position), Lease: decodeLease(m.Lease), Compared: decodeFlushed(m.Compared),
 		}
 		for _, o := range m.Observers {
@@ -535,20 +535,20 @@ func decodeCommand(w *wire.Command) (Command, error) {
 		m := b.AdvanceOperation
 		return AdvanceOperation{
 			ID: forestall.OperationID(m.Id), From: m.From, To: m.To, Message: m.Message, Weight: int(m.Weight),
-			Destination: forestall.ResourceID(m.Destination), Undo: m.Undo, Escalate: m.Escalate,
+			Destination: forestall.ResourceID(m.Destination), Undo: m.Undo, Escalate: m.Escalate, Paused: time.Duration(m.Paused),
 		}, nil
 	case *wire.Command_CommitEpoch:
 		c := CommitEpoch{forestall.OperationID(b.CommitEpoch.Operation), b.CommitEpoch.Epoch, Proof(b.CommitEpoch.Proof), decodePosition(b.CommitEpoch.Position)}
 		return decoded(c, checkProof(c.Proof))
 	case *wire.Command_EndOperation:
 		m := b.EndOperation
-		c := EndOperation{ID: forestall.OperationID(m.Id), State: forestall.OperationState(m.State), Error: m.Error, Moved: m.Moved, Drilled: m.Drilled}
+		c := EndOperation{ID: forestall.OperationID(m.Id), State: forestall.OperationState(m.State), Error: m.Error, Moved: m.Moved, Drilled: m.Drilled, Code: forestall.ReasonCode(m.Code)}
 		if len(m.Outcome) == 0 {
-			return decoded(c, checkState(c.State))
+			return decoded(c, checkState(c.State), checkCode(c.Code))
 		}
 		o, err := decodeRecord[forestall.Outcome](m.Outcome)
 		c.Outcome = &o
-		return decoded(c, err, checkState(c.State), checkOutcome(&o))
+		return decoded(c, err, checkState(c.State), checkCode(c.Code), checkOutcome(&o))
 	case *wire.Command_LabelOperation:
 		o, err := decodeRecord[forestall.Outcome](b.LabelOperation.Outcome)
 		return decoded(LabelOperation{forestall.OperationID(b.LabelOperation.Id), o}, err, checkOutcome(&o))

@@ -167,6 +167,7 @@ func fill(v reflect.Value, n *int) {
 var enumValues = map[reflect.Type]string{
 	reflect.TypeFor[forestall.RemedyResult]():   string(forestall.RemedyCured),
 	reflect.TypeFor[Trigger]():                  string(TriggerFail),
+	reflect.TypeFor[forestall.ReasonCode]():     string(forestall.ReasonWithdrawn),
 	reflect.TypeFor[Proof]():                    string(ProofLease),
 	reflect.TypeFor[HostState]():                string(HostRequested),
 	reflect.TypeFor[MoveState]():                string(MoveRunning),

@@ -184,6 +184,7 @@ type (
 		Observers []forestall.NodeID
 		Hard      bool
 		Reason    string
+		Code      forestall.ReasonCode // classifies Reason; see State.Storable
 		// Position is the resource's last observed replay position, for TriggerActivate and
 		// TriggerRejoin. It must have reached the operation's Final position, if that is known.
 		Position forestall.Position `json:",omitzero"`
@@ -220,6 +221,7 @@ type (
 		Destination forestall.ResourceID // set if the destination is chosen during the operation
 		Undo        bool                 // start rolling back; rejected past the point of no return
 		Escalate    bool                 // turn a switchover whose source failed into a failover (reactive budget)
+		Paused      time.Duration        // see forestall.StepRecord
 	}
 	// CommitEpoch advances the group's epoch, which is the operation's point of no return.
 	// Later tasks carry the new epoch. Single-writer groups require Proof. Position is the
@@ -239,8 +241,9 @@ type (
 		State   forestall.OperationState
 		Error   string
 		Outcome *forestall.Outcome
-		Moved   bool // the group moved, so its cool-down starts at Entry.At
-		Drilled bool // the operation was a successful drill
+		Moved   bool                 // the group moved, so its cool-down starts at Entry.At
+		Drilled bool                 // the operation was a successful drill
+		Code    forestall.ReasonCode // classifies Error; see State.Storable
 	}
 	// LabelOperation records the outcome of a finished operation.
 	LabelOperation struct {

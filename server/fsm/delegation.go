@@ -15,9 +15,6 @@ import (
 // manage ("assume") the group in its own Raft log. The federation log changes neither the
 // writer nor the synchronous standby set until the delegation has ended (docs/adr/0311).
 
-// Delegations enables the delegation of cross-site groups.
-const Delegations FeatureVersion = 6
-
 // DelegatedEpochs is the number of epochs that the datacenter may use.
 const DelegatedEpochs = 1_000_000
 

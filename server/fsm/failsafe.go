@@ -6,9 +6,6 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 )
 
-// FailsafeSuspension lets a writer be replaced after all other members were lost (docs/adr/0090).
-const FailsafeSuspension FeatureVersion = 6
-
 // SuspendFailsafe makes the writer of Epoch follow the policy fence instead of failsafe, or
 // ends that. Once the writer has confirmed it, the expiry of its lease is proof without a member.
 type SuspendFailsafe struct {

@@ -11,9 +11,6 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 )
 
-// Federated enables federation.
-const Federated FeatureVersion = 5
-
 // RoleDatacenter is the role of a join token for another cluster or a witness.
 const RoleDatacenter = "datacenter"
 

@@ -53,6 +53,7 @@ type Host struct {
 	State       HostState               `json:"state"`
 	Instance    string                  `json:"instance,omitempty"` // the provider's ID, once it is known
 	Reason      string                  `json:"reason"`
+	Code        forestall.ReasonCode    `json:"code,omitempty"` // classifies why it was created
 	CreatedAt   time.Time               `json:"created_at"`
 	Since       time.Time               `json:"since"` // last change of State
 	// Kept explains why the host may hold data that the cluster no longer tracks. Only an

@@ -6,10 +6,6 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 )
 
-// LeaseScopes lets the writer of a cross-site group continue without the other datacenters
-// while none of them could take over (docs/adr/0309).
-const LeaseScopes FeatureVersion = 6
-
 // SetLeaseScope selects the members whose peer lease grants the writer of Epoch needs: those
 // of its own datacenter, or all.
 type SetLeaseScope struct {

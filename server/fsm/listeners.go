@@ -7,12 +7,6 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 )
 
-// ReadTraffic enables read-only addresses and role checks.
-const ReadTraffic FeatureVersion = 6
-
-// SharedListeners enables routing by host name, affinity and the PROXY protocol.
-const SharedListeners FeatureVersion = 6
-
 // checkListeners reports the addresses of spec on which the same group or another one already
 // listens. Role checks of different groups may share an address, because they listen only on
 // the nodes that have a copy.

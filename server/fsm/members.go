@@ -6,9 +6,6 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 )
 
-// ObservedMembers enables replacing all active members of a group that is only observed.
-const ObservedMembers FeatureVersion = 6
-
 // checkMembers checks the members that spec lists against the cluster state.
 func (t *tx) checkMembers(spec forestall.GroupSpec) error {
 	members := spec.Members()

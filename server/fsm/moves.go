@@ -9,10 +9,6 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 )
 
-// EnvironmentMoves enables the failover and failback of a whole environment, and the
-// failover key of environments.
-const EnvironmentMoves FeatureVersion = 6
-
 // EventMove is the type of the events of an environment's failover or failback.
 const EventMove = "environment.move"
 
@@ -35,12 +31,15 @@ const (
 // Final reports whether the move has ended.
 func (s MoveState) Final() bool { return s != MoveRunning && s != MoveCancelling }
 
-// MoveRequest is an operator's request to fail over or fail back an environment, or for a drain.
+// MoveRequest is an operator's request to fail over or fail back an environment, or for a drain or
+// an evacuation.
 type MoveRequest struct {
 	ID             string                  `json:"id"`
 	Environment    forestall.EnvironmentID `json:"environment"`
-	Kind           forestall.OperationKind `json:"kind"`           // Failover, Failback or MoveDrain
-	Node           forestall.NodeID        `json:"node,omitempty"` // limits a drain to this node
+	Kind           forestall.OperationKind `json:"kind"`                 // Failover, Failback, MoveDrain or MoveEvacuation
+	Node           forestall.NodeID        `json:"node,omitempty"`       // limits a drain to this node
+	Resource       forestall.ResourceID    `json:"resource,omitempty"`   // limits it to this resource of Node
+	Datacenter     string                  `json:"datacenter,omitempty"` // replaces Environment in an evacuation
 	To             forestall.EnvironmentID `json:"to,omitempty"`
 	AcceptDataLoss bool                    `json:"accept_data_loss,omitempty"`
 	PoweredOff     []forestall.NodeID      `json:"powered_off,omitempty"`
@@ -116,7 +115,7 @@ type (
 	CancelMove struct {
 		Environment forestall.EnvironmentID `json:"environment"`
 		Reason      string                  `json:"reason,omitempty"`
-		Drain       string                  `json:"drain,omitempty"` // ID of a drain to stop instead
+		Drain       string                  `json:"drain,omitempty"` // ID of a drain or evacuation to stop instead
 	}
 )
 
@@ -124,23 +123,12 @@ func (StartMove) command()  {}
 func (UpdateMove) command() {}
 func (CancelMove) command() {}
 
-// usesMoves reports whether c requires the EnvironmentMoves feature version.
-func usesMoves(c Command) bool {
-	switch c := c.(type) {
-	case StartMove, UpdateMove, CancelMove:
-		return true
-	case PutEnvironment:
-		return c.Environment.Failover != ""
-	}
-	return false
-}
-
 func checkMoveState(s MoveState) error {
 	return checkEnum("state of move", s, MoveRunning, MoveCancelling, MoveSucceeded, MoveIncomplete, MoveCancelled)
 }
 
 func checkMoveKind(k forestall.OperationKind) error {
-	return checkEnum("kind of move", k, forestall.Failover, forestall.Failback, MoveDrain)
+	return checkEnum("kind of move", k, forestall.Failover, forestall.Failback, MoveDrain, MoveEvacuation)
 }
 
 // Move returns the move with the given ID.
@@ -154,7 +142,7 @@ func (s State) Moves() []Move {
 // LatestMove returns the newest failover or failback of an environment.
 func (s State) LatestMove(e forestall.EnvironmentID) (latest Move, found bool) {
 	for m := range s.moves.values() {
-		if m.Environment == e && m.Kind != MoveDrain && (!found || m.Sequence > latest.Sequence) {
+		if m.Environment == e && !m.Independent() && (!found || m.Sequence > latest.Sequence) {
 			latest, found = m, true
 		}
 	}
@@ -182,7 +170,7 @@ func (t *tx) startMove(c StartMove) error {
 		m = last
 	case taken:
 		return fmt.Errorf("move %s: %w", r.ID, forestall.ErrExists)
-	case last.State == MoveRunning && r.Kind != MoveDrain:
+	case last.State == MoveRunning && !r.Independent():
 		return fmt.Errorf("%s of %s: %w: its %s is running; wait, or run forestall environment cancel %[2]s", r.Kind, r.Environment, forestall.ErrBusy, last.Kind)
 	case found:
 		if !last.State.Final() {
@@ -197,12 +185,18 @@ func (t *tx) startMove(c StartMove) error {
 		m.Groups = c.Groups
 	}
 	t.moves.put(m.ID, m)
-	t.forgetMoves(r.Kind == MoveDrain)
+	t.forgetMoves(r.Independent())
 	t.emit(EventMove, warning, forestall.Event{}, r, "%s requested by %s (%s): %s", r.Title(), r.RequestedBy, r.ID, r.Reason)
 	return nil
 }
 
 func (t *tx) checkMove(r MoveRequest) error {
+	if r.Kind == MoveEvacuation {
+		if t.Federation().Datacenter(r.Datacenter) == nil {
+			return unknown("datacenter", r.Datacenter)
+		}
+		return nil
+	}
 	if _, ok := t.Environment(r.Environment); !ok {
 		return unknown("environment", r.Environment)
 	}
@@ -273,9 +267,9 @@ func (t *tx) cancelMove(c CancelMove) error {
 	return nil
 }
 
-// forgetMoves removes the oldest finished drains, or the oldest other moves.
-func (t *tx) forgetMoves(drains bool) {
-	ended := slices.DeleteFunc(t.Moves(), func(m Move) bool { return !m.State.Final() || m.Evacuated || (m.Kind == MoveDrain) != drains })
+// forgetMoves removes the oldest finished drains and evacuations, or the oldest other moves.
+func (t *tx) forgetMoves(independent bool) {
+	ended := slices.DeleteFunc(t.Moves(), func(m Move) bool { return !m.State.Final() || m.Evacuated || m.Independent() != independent })
 	for _, m := range ended[min(len(ended), keptMoves):] {
 		t.moves.del(m.ID)
 	}

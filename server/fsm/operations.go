@@ -346,7 +346,7 @@ func (t *tx) advanceOperation(c AdvanceOperation) error {
 	}
 	o.Steps = slices.Clone(o.Steps)
 	last := &o.Steps[len(o.Steps)-1]
-	last.Message = c.Message
+	last.Message, last.Paused = c.Message, forestall.Duration(c.Paused)
 	if isRetryOf(c.To, last.Name) {
 		last.Attempts = max(1, last.Attempts) + 1
 	} else {
@@ -686,7 +686,7 @@ func (t *tx) end(g *forestall.Group, o forestall.Operation, c EndOperation) {
 		o.Steps[n-1].Ended = t.now
 	}
 	was := o.State
-	o.State, o.Error, o.Outcome, o.EndedAt, o.Index = c.State, c.Error, c.Outcome, t.now, t.index
+	o.State, o.Error, o.Code, o.Outcome, o.EndedAt, o.Index = c.State, c.Error, c.Code, c.Outcome, t.now, t.index
 	t.noteAttempt(g, o, was)
 	t.recordPowerState(o)
 	t.putOperation(o)

@@ -10,26 +10,6 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 )
 
-// ProviderRecovery enables launch templates, several subnets, warm pools, the destruction of
-// unreachable hosts, and the records of a provider's health and bill (docs/adr/0322).
-const ProviderRecovery FeatureVersion = 6
-
-func usesProviderRecovery(c Command) bool {
-	switch c := c.(type) {
-	case PutHost:
-		h := c.Host
-		return h.Launch != Launch{} || h.Halted || h.Unreachable || h.Size.WarmPool != 0
-	case PutLedger:
-		l := c.Ledger
-		return l.Launches != Launches{} || l.Bill != Bill{} || len(l.SubnetFailed) > 0
-	case PutEnvironment:
-		p := c.Environment.Provider
-		return p != nil && (p.EC2 != nil && (p.EC2.LaunchTemplate != "" || len(p.EC2.Subnets) > 0) ||
-			slices.ContainsFunc(p.Sizes, func(s forestall.HostSize) bool { return s.WarmPool != 0 }))
-	}
-	return false
-}
-
 // Launch records how a Host was created.
 type Launch struct {
 	Settings string `json:"settings,omitempty"` // see LaunchSettings

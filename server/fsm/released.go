@@ -10,9 +10,6 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 )
 
-// reservedIDs keeps the IDs of released resources from being used again.
-const reservedIDs FeatureVersion = 6
-
 // LastReleased returns the highest N for which a resource named PREFIX-N belonged to a group
 // that was released, or 0. Such a resource keeps its directory and may still be running, so a new
 // one needs a higher number.

@@ -8,10 +8,6 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 )
 
-// Remedies enables remedy commands, the record of each remedy's result, and the horizon of
-// long-term predictions (docs/adr/0312).
-const Remedies FeatureVersion = 6
-
 // EventRemedyJudged reports whether a remedy removed the risk.
 const EventRemedyJudged = "group.remedy"
 
@@ -32,26 +28,6 @@ type JudgeRemedy struct {
 }
 
 func (JudgeRemedy) command() {}
-
-func usesRemedies(c Command) bool {
-	switch c := c.(type) {
-	case JudgeRemedy:
-		return true
-	case PutGroup:
-		_, hasAutonomy := c.Spec.Policy.AutonomyFor[forestall.Remedy]
-		return len(c.Spec.Remedies) > 0 || hasAutonomy
-	case StartOperation:
-		o := c.Operation
-		return o.Kind == forestall.Remedy || o.Signal != "" || o.Horizon != 0 || o.DataSize != 0
-	case RecordDecision:
-		return c.Decision.Signal != "" || c.Decision.Horizon != 0
-	case RecordAlarm:
-		return c.Alarm.Horizon != 0
-	case ImportGroups:
-		return slices.ContainsFunc(c.Transfer.Groups, func(g forestall.Group) bool { return len(g.Remedies)+len(g.Spec.Remedies) > 0 })
-	}
-	return false
-}
 
 func checkRemedyResult(r forestall.RemedyResult) error {
 	return checkEnum("result of remedy", r, forestall.RemedyPending, forestall.RemedyCured, forestall.RemedyIneffective, forestall.RemedyUnknown)

@@ -2,24 +2,10 @@ package fsm
 
 import "github.com/forestall/forestall/api/forestall"
 
-// Backups enables the backup settings of PostgreSQL groups and the restore operation
-// (docs/adr/0314).
-const Backups FeatureVersion = 6
-
 // StepStopForRestore is the first step of a restore after its point of no return.
 const StepStopForRestore = "stop"
 
 var restoreKinds = []forestall.OperationKind{forestall.RestoreBackup}
-
-func usesBackups(c Command) bool {
-	switch c := c.(type) {
-	case PutGroup:
-		return c.Spec.UsesBackups()
-	case StartOperation:
-		return c.Operation.Kind == forestall.RestoreBackup || c.Operation.Target != nil
-	}
-	return false
-}
 
 func steadyWriter(r forestall.Resource) bool {
 	return r.Role == forestall.RoleWriter && r.Phase == forestall.Steady

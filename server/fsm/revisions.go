@@ -32,7 +32,7 @@ func (t *tx) revise(g *forestall.Group, next forestall.GroupSpec) {
 	}
 	changed := !next.Process.StartsLike(*g.Spec.Process)
 	if o, open := t.openRollout(*g); open && changed && o.State == forestall.AwaitingApproval {
-		t.end(g, o, EndOperation{ID: o.ID, State: forestall.Cancelled, Error: "withdrawn: the spec has changed again"})
+		t.end(g, o, t.Withdrawal(o.ID, "the spec has changed again"))
 	}
 	_, rolling := t.openRollout(*g)
 	inPlace := !g.Spec.RollsOutChanges() || !next.RollsOutChanges()

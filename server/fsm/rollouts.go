@@ -11,9 +11,6 @@ import (
 // A rollout replaces the active instances of its group in rounds (docs/adr/0324). Each round is a move
 // from one source to one destination. Between rounds the operation has neither.
 
-// GroupRollouts enables rollouts that cover a whole group, and the revisions of a service.
-const GroupRollouts FeatureVersion = 6
-
 // StepNext is the step in which a rollout selects the next instance to replace.
 const StepNext = "next"
 
@@ -37,12 +34,6 @@ type SteerRollout struct {
 }
 
 func (SteerRollout) command() {}
-
-func usesGroupRollouts(c Command) bool {
-	start, _ := c.(StartOperation)
-	_, steers := c.(SteerRollout)
-	return steers || start.Operation.Progress != nil
-}
 
 // BetweenRounds reports whether o is a rollout that is not replacing an instance at the moment.
 func BetweenRounds(o forestall.Operation) bool { return o.Progress != nil && o.Source == "" }

@@ -7,10 +7,6 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 )
 
-// Security enables limited roles, second-person approval, key rotation, the revocation
-// of removed servers, and the TLS and env_file spec fields.
-const Security FeatureVersion = 5
-
 // SecurityRecord is a replicated value that controls access to the cluster, such as its
 // keys or a request for approval. No transition depends on it, so the state machine
 // does not interpret it. It never appears in events.
@@ -69,17 +65,4 @@ func (t *tx) copySecurity(from State) {
 			t.security.put(r.Key, r)
 		}
 	}
-}
-
-// usesSecurity reports whether c requires the Security feature version.
-func usesSecurity(c Command) bool {
-	switch c := c.(type) {
-	case PutSecurity:
-		return true
-	case PutToken:
-		return c.Token.Scope != nil
-	case PutGroup:
-		return c.Spec.UsesSecurityOptions()
-	}
-	return false
 }

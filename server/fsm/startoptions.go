@@ -2,14 +2,6 @@ package fsm
 
 import "github.com/forestall/forestall/api/forestall"
 
-// StartOptions enables start_timeout, systemd units without a port, and the deletion of a
-// service that is starting.
-const StartOptions FeatureVersion = 6
-
-func usesStartOptions(s forestall.GroupSpec) bool {
-	return s.StartTimeout != 0 || s.Systemd != nil && s.IsWorker()
-}
-
 // cancelStart cancels the operation of g if it is starting a service.
 // A start can take an hour and is retried after it fails, so a deletion cannot wait for its end.
 func (t *tx) cancelStart(g *forestall.Group) {

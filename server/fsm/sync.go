@@ -79,7 +79,7 @@ func (t *tx) settleSync(c SettleSync) error {
 	}
 	have := map[forestall.ResourceID]bool{}
 	for _, h := range c.Have {
-		if slices.Contains(s.Ordered.Members, h.Resource) && hasReached(h.Position, c.From) {
+		if slices.Contains(s.Ordered.Members, h.Resource) && h.Position.Contains(c.From) {
 			have[h.Resource] = true
 		}
 	}
@@ -89,11 +89,6 @@ func (t *tx) settleSync(c SettleSync) error {
 	s.Held, s.Settled = s.Ordered, true
 	t.putSync(g, s, "synchronous standby set of %s is now %s", s.Writer, s.Held)
 	return nil
-}
-
-// hasReached reports whether target is known, and at is at or past it on the same timeline.
-func hasReached(at, target forestall.Position) bool {
-	return target.Known() && at.Timeline == target.Timeline && at.Offset >= target.Offset
 }
 
 func (t *tx) putSync(g forestall.Group, s forestall.SyncState, format string, args ...any) {

@@ -2,11 +2,6 @@ package fsm
 
 import "github.com/forestall/forestall/api/forestall"
 
-// Topologies enables node labels, host selectors, standby options, the failover lag limit,
-// declared slots and external primaries.
-// From this version on, a database keeps the standbys of all its permanent rules.
-const Topologies FeatureVersion = 6
-
 // SetLagging records whether a standby exceeds policy.on_failure.max_lag. A leader that is
 // elected after the primary was lost cannot measure that.
 type SetLagging struct {
@@ -15,18 +10,6 @@ type SetLagging struct {
 }
 
 func (SetLagging) command() {}
-
-func usesTopology(c Command) bool {
-	switch c := c.(type) {
-	case PutGroup:
-		return c.Spec.UsesTopologyOptions() || c.Spec.UsesExternalReplication()
-	case PutNode:
-		return c.Node.Labels != ""
-	case SetLagging:
-		return true
-	}
-	return false
-}
 
 func (t *tx) setLagging(c SetLagging) error {
 	r, ok := t.Resource(c.Resource)

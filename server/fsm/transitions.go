@@ -249,7 +249,7 @@ func checkReplayed(_ *tx, m *pendingTransition) error {
 		return nil
 	case !final.Known() && at.Known() && slices.Contains(plannedMoveKinds, m.operation.Kind):
 		return refusef("guard final-position: %s holds data, but the former writer's final position is unknown", m.Resource)
-	case final.Known() && (at.Timeline != final.Timeline || at.Offset < final.Offset):
+	case final.Known() && !at.Contains(final):
 		return refusef("guard final-position: %s has replayed to %s but must reach %s", m.Resource, at, final)
 	}
 	return nil
@@ -491,7 +491,7 @@ func (t *tx) runningOperation(g forestall.Group, id forestall.OperationID) (fore
 func (t *tx) applyTransition(row *rule, m *pendingTransition) {
 	r := m.after
 	p := policy(m.group)
-	r.Index, r.Reason = t.index, m.Reason
+	r.Index, r.Reason, r.Code = t.index, m.Reason, m.Code
 	if r.Reason == "" {
 		r.Reason = row.reason
 	}

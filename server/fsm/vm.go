@@ -7,17 +7,8 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 )
 
-// VirtualMachines enables the libvirt driver and moving a resource between nodes.
-const VirtualMachines FeatureVersion = 5
-
-// FollowVMs enables migrations that record a move which an operator has already made.
-const FollowVMs FeatureVersion = 6
-
 // StepFollow is the first step of such a migration.
 const StepFollow = "follow"
-
-// ResumeVMs exempts the resume of a paused VM from policy.on_failure.restarts.
-const ResumeVMs FeatureVersion = 6
 
 // StepResume is the only step of a restart that resumes a paused VM.
 const StepResume = "resume"
@@ -45,20 +36,6 @@ type (
 
 func (SetVM) command()    {}
 func (Relocate) command() {}
-
-func usesVMs(c Command) bool {
-	switch c := c.(type) {
-	case SetVM, Relocate:
-		return true
-	case StartOperation:
-		return c.Operation.Relocates()
-	case RecordDecision:
-		return c.Decision.Operation == forestall.Migrate
-	case PutGroup:
-		return c.Spec.Libvirt != nil || c.Spec.Policy.AutonomyFor[forestall.Migrate] != ""
-	}
-	return false
-}
 
 // Migrating reports whether o may be transferring its VM. Nothing may then pause
 // or replace o, because only o can determine where the VM runs.

@@ -9,26 +9,11 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 )
 
-// VMPolicies enables the desired state, resets, start order and anti-affinity of VMs, and the
-// parallel evacuation of a hypervisor.
-const VMPolicies FeatureVersion = 6
-
 // StepReset is the only step of a restart that resets a hung guest.
 const StepReset = "reset"
 
 // EventResourceStopped reports that a VM was shut down because of libvirt.state.
 const EventResourceStopped = "resource.stopped"
-
-func usesVMPolicies(c Command) bool {
-	switch c := c.(type) {
-	case StartOperation:
-		return c.Operation.Kind == forestall.StopVM || c.Operation.Kind == forestall.StartVM
-	case PutGroup:
-		l := c.Spec.Libvirt
-		return l != nil && (l.State+l.AntiAffinity+l.Migration.TLSDestination != "" || l.ResetAfter != 0 || len(l.StartAfter) > 0)
-	}
-	return false
-}
 
 func antiAffinityTrait(name string) string { return "anti-affinity " + name }
 

@@ -6,9 +6,6 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 )
 
-// SelfFencing enables watchdog sessions (docs/adr/0320).
-const SelfFencing FeatureVersion = 6
-
 // Watchdog is a node's watchdog session. While it is armed, the node's agent may disarm the
 // device only after the session has ended, or after enough witnesses have recorded its release.
 type Watchdog struct {

@@ -2,9 +2,6 @@ package fsm
 
 import "github.com/forestall/forestall/api/forestall"
 
-// WatcherTakeover enables SetWatcher.
-const WatcherTakeover FeatureVersion = 6
-
 // SetWatcher assigns an endpoint that any node may watch to another node. The endpoint keeps
 // its role, health and address.
 type SetWatcher struct {

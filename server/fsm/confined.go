@@ -1,4 +1,0 @@
-package fsm
-
-// ConfinedGroups enables the spec field confined.
-const ConfinedGroups FeatureVersion = 6
