@@ -76,6 +76,9 @@ func (n *Node) enqueue(req fsm.Request) (*proposal, error) {
 	if !n.Leading() {
 		return nil, fmt.Errorf("propose: %w", forestall.ErrNotLeader)
 	}
+	if err := n.State().MayWrite(req.Commands...); err != nil {
+		return nil, fmt.Errorf("propose: %w", err)
+	}
 	alone, err := fsm.EncodeEntry(fsm.Entry{Requests: []fsm.Request{req}})
 	if err != nil {
 		return nil, fmt.Errorf("propose: %w", err)

@@ -27,9 +27,6 @@ type modelKey struct {
 // below the level required for promotion.
 func (l *Loop) evaluateModels(ctx context.Context, now time.Time) {
 	s := l.cfg.State()
-	if !s.Has(fsm.Models) {
-		return
-	}
 	var all []fsm.Command
 	alarms := s.Alarms()
 	for _, m := range s.Models() {
@@ -54,9 +51,7 @@ func (l *Loop) evaluateModels(ctx context.Context, now time.Time) {
 	}
 	var records []fsm.Command
 	for _, a := range l.updatedAlarms(s, alarms, l.notablePredictions(), now) {
-		if s.Has(fsm.ScoringModels) {
-			a.Examples = l.cfg.Seen.Examples(a)
-		}
+		a.Examples = l.cfg.Seen.Examples(a)
 		records = append(records, fsm.RecordAlarm{Alarm: a})
 	}
 	for some := range slices.Chunk(records, 64) {
@@ -162,7 +157,7 @@ func (l *Loop) updatedAlarms(s fsm.State, known []forestall.Alarm, predictions [
 				a.Reason += ": " + p.Why
 			}
 		}
-		if s.Has(fsm.Remedies) && p.Horizon > 0 && a.Horizon == 0 { // the long-term forecast may come later
+		if p.Horizon > 0 && a.Horizon == 0 { // the long-term forecast may come later
 			a.Horizon, raised = forestall.Duration(now.Sub(a.At))+p.Horizon, raised || there
 		}
 		if raised {

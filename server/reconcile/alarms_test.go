@@ -112,10 +112,6 @@ func TestImpreciseModelIsDemoted(t *testing.T) {
 		t.Fatal(err)
 	}
 	l := New(Config{State: func() fsm.State { return s }, Propose: commit, Seen: seen, Log: slog.New(slog.DiscardHandler)})
-	l.evaluateModels(t.Context(), noon)
-	if len(s.Models()) != 0 {
-		t.Error("a model was committed that servers of the previous release cannot apply")
-	}
 	must("ann", fsm.InitCluster{ID: "test", LeaseTTL: 4 * time.Second, Rules: fsm.Newest})
 	l.evaluateModels(t.Context(), noon)
 	if len(s.Models()) != 3 {

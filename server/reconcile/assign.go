@@ -94,9 +94,9 @@ func Members(s fsm.State, resources []forestall.Resource) []Member {
 }
 
 // Adaptive reports whether routers may reduce the weight of an unhealthy endpoint
-// of g. It is false until the cluster feature version lets users opt out.
-func Adaptive(s fsm.State, g forestall.Group) bool {
-	return s.Has(fsm.Balance) && g.Spec.WriterPolicy == forestall.Multi && g.Spec.Listen != nil && g.Spec.Listen.Balance != forestall.BalanceFixed
+// of g.
+func Adaptive(_ fsm.State, g forestall.Group) bool {
+	return g.Spec.WriterPolicy == forestall.Multi && g.Spec.Listen != nil && g.Spec.Listen.Balance != forestall.BalanceFixed
 }
 
 // avoided returns the failed endpoints of a route, unless they have more than half of its weight.

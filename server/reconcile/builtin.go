@@ -15,8 +15,7 @@ func missingModels(s fsm.State, builtin []forestall.Model) (commands []fsm.Comma
 		if _, known := s.Model(m.Version); known {
 			continue
 		}
-		trained := m.Version != consolidate.Baseline
-		if m.Standing = forestall.ModelShadow; first && consolidate.IsScorer(m.Version) && trained == s.Has(fsm.ScoringModels) {
+		if m.Standing = forestall.ModelShadow; first && consolidate.IsScorer(m.Version) && m.Version != consolidate.Baseline {
 			m.Standing = forestall.ModelActive
 		}
 		commands = append(commands, fsm.PutModel{Model: m})

@@ -12,22 +12,20 @@ import (
 func TestTrainedModelIsActiveInNewClusterOrWhenSelected(t *testing.T) {
 	baseline, trained := forestall.Model{Version: "baseline/1", Standing: forestall.ModelActive}, forestall.Model{Version: "trained/a", Standing: forestall.ModelActive}
 	for name, c := range map[string]struct {
-		rules         fsm.FeatureVersion
 		before, after []forestall.Model
 		want          string
 	}{
-		"new cluster":           {fsm.ScoringModels, nil, nil, trained.Version},
-		"old feature version":   {fsm.Models, nil, []forestall.Model{trained}, baseline.Version},
-		"upgraded":              {fsm.ScoringModels, []forestall.Model{baseline}, nil, baseline.Version},
-		"upgraded and selected": {fsm.ScoringModels, []forestall.Model{baseline}, []forestall.Model{trained}, trained.Version},
-		"baseline selected":     {fsm.ScoringModels, nil, []forestall.Model{baseline}, baseline.Version},
-		"baseline was evicted":  {fsm.ScoringModels, []forestall.Model{trained}, nil, trained.Version},
+		"new cluster":           {nil, nil, trained.Version},
+		"upgraded":              {[]forestall.Model{baseline}, nil, baseline.Version},
+		"upgraded and selected": {[]forestall.Model{baseline}, []forestall.Model{trained}, trained.Version},
+		"baseline selected":     {nil, []forestall.Model{baseline}, baseline.Version},
+		"baseline was evicted":  {[]forestall.Model{trained}, nil, trained.Version},
 	} {
 		s := fsm.New()
 		apply := func(actor string, commands ...fsm.Command) {
 			s, _, _ = s.Apply(s.Index()+1, fsm.Entry{At: noon, Requests: []fsm.Request{{Actor: actor, Commands: commands}}})
 		}
-		apply(fsm.ActorLeader, fsm.InitCluster{ID: "test", LeaseTTL: 4 * time.Second, Rules: c.rules})
+		apply(fsm.ActorLeader, fsm.InitCluster{ID: "test", LeaseTTL: 4 * time.Second, Rules: fsm.Newest})
 		for _, m := range c.before {
 			apply(fsm.ActorLeader, fsm.PutModel{Model: m})
 		}

@@ -56,9 +56,6 @@ func (l *Loop) outcomes(s fsm.State, now time.Time) (all []fsm.Command) {
 			all = append(all, fsm.LabelOperation{ID: op.ID, Outcome: out})
 		}
 	}
-	if !s.Has(fsm.Outcomes) {
-		return all
-	}
 	if l.recommendations == nil { // load those of earlier leaders
 		l.recommendations = map[forestall.DecisionID]bool{}
 		for d := range s.Decisions() {

@@ -7,7 +7,6 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/probes"
-	"github.com/forestall/forestall/server/fsm"
 )
 
 // This file checks the availability invariant: if a safe writer is possible and
@@ -73,7 +72,7 @@ func (b *groupModel) possibleWriter() *database {
 	w, last := b.w, b.last
 	op, busy := b.operation()
 	switch {
-	case last == nil, w.leader == nil, w.now < w.unreliableUntil, !w.state.Has(fsm.Availability):
+	case last == nil, w.leader == nil, w.now < w.unreliableUntil:
 		return nil
 	case len(w.state.HoldsAt(w.time())) > 0, op.State == forestall.AwaitingApproval:
 		return nil // the policy waits for an operator
@@ -166,7 +165,7 @@ func (b *groupModel) canAcknowledge(d *database) bool {
 // crashed must be restarted on its own data first.
 func (b *groupModel) checkCopy(id forestall.ResourceID) {
 	op, _ := b.operation()
-	applies := b.w.cfg.Availability && b.w.state.Has(fsm.Availability) && !b.manualOperation()
+	applies := b.w.cfg.Availability && !b.manualOperation()
 	for _, d := range b.dbs {
 		if applies && d.onlyCrashedBefore(op) && d.usable() && b.hasAllDatabases() {
 			b.w.violate("%s is copied from the primary, but crashed standby %s was never restarted", id, d.id)

@@ -33,9 +33,8 @@ func (g *Gate) updateNode(ctx context.Context, id forestall.NodeID, h *forestall
 	}
 	if forestall.CheckLabels("labels", h.GetLabels()) == nil {
 		labels := forestall.LabelsOf(h.GetLabels())
-		if g.labels.Store(id, labels); state.Has(fsm.Topologies) {
-			n.Labels = labels
-		}
+		g.labels.Store(id, labels)
+		n.Labels = labels
 	}
 	if n == old {
 		return

@@ -42,9 +42,6 @@ func (g *Gate) admit(ctx context.Context, node forestall.NodeID, c rpc.Caller, h
 	if err != nil {
 		return err
 	}
-	if !state.Has(fsm.FederatedRecovery) { // new and recovered servers have it; others have a current federation record
-		inventory.CrossSite = nil
-	}
 	record := fsm.NoteHoldings{Node: node, Holdings: inventory}
 	if err := state.MayWrite(record); err != nil {
 		return fmt.Errorf("record the inventory of node %s: %w", node, err)

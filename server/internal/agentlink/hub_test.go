@@ -167,7 +167,6 @@ func TestRemovedNodeLosesItsSession(t *testing.T) {
 
 func TestAdaptiveBalancingAppliesOnlyToEligibleGroups(t *testing.T) {
 	all := statetest.Build(t, fsm.InitCluster{ID: "c1", LeaseTTL: 4 * time.Second, Rules: fsm.Newest})
-	old := statetest.Build(t, fsm.InitCluster{ID: "c1", LeaseTTL: 4 * time.Second, Rules: fsm.Balance - 1})
 	for _, c := range []struct {
 		name    string
 		s       fsm.State
@@ -179,7 +178,6 @@ func TestAdaptiveBalancingAppliesOnlyToEligibleGroups(t *testing.T) {
 		{"many writers with fixed balancing", all, forestall.Multi, &forestall.ListenSpec{Balance: forestall.BalanceFixed}, false},
 		{"a single writer", all, forestall.Single, &forestall.ListenSpec{}, false},
 		{"no listener", all, forestall.Multi, nil, false},
-		{"feature version too low to disable it", old, forestall.Multi, &forestall.ListenSpec{}, false},
 	} {
 		if got := reconcile.Adaptive(c.s, forestall.Group{Spec: forestall.GroupSpec{WriterPolicy: c.writers, Listen: c.listen}}); got != c.want {
 			t.Errorf("%s: %v", c.name, got)

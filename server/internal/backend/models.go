@@ -103,9 +103,6 @@ func (b *Backend) checkPromotion(s fsm.State, m forestall.Model) (forestall.Prom
 	if err := consolidate.Runnable(m); err != nil {
 		return forestall.Promotion{}, fmt.Errorf("this release cannot run the model: %w", err)
 	}
-	if err := scoringEnabled(s); err != nil && consolidate.IsScorer(m.Version) {
-		return forestall.Promotion{}, err
-	}
 	return calibrate.Merit(m.Version, evidence.Acting(s.Models()), calibrate.Since(m.Since, s.Alarms()))
 }
 

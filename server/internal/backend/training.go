@@ -19,21 +19,11 @@ var _ rpc.ScoringBackend = (*Backend)(nil)
 // minOutcomes is the number of labelled predictions that training a model requires.
 const minOutcomes = 5
 
-func scoringEnabled(s fsm.State) error {
-	if s.Has(fsm.ScoringModels) {
-		return nil
-	}
-	return fmt.Errorf("%w: requires cluster feature version %d (current: %d); upgrade all servers and retry after 24 hours", forestall.ErrRefused, fsm.ScoringModels, s.Cluster().Rules)
-}
-
 // TrainModel implements rpc.ScoringBackend. It always starts from the shipped model, so
 // that repeated training does not count an incident twice.
 func (b *Backend) TrainModel(ctx context.Context, w rpc.Write) (rpc.JudgedModel, error) {
 	s, err := b.raft.Read(ctx, consensus.Default)
 	if err != nil {
-		return rpc.JudgedModel{}, err
-	}
-	if err := scoringEnabled(s); err != nil {
 		return rpc.JudgedModel{}, err
 	}
 	examples, failures, refuted := b.evidence.TrainingSet(s.Alarms(), time.Now())
@@ -70,6 +60,6 @@ func (b *Backend) UseModel(ctx context.Context, w rpc.Write, version string) (rp
 			return fmt.Errorf("use %s: %w: %w", m.Version, forestall.ErrRefused, err)
 		}
 		m.Standing = forestall.ModelActive
-		return scoringEnabled(s)
+		return nil
 	})
 }

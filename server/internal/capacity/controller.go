@@ -97,9 +97,8 @@ func (c *Controller) Run(ctx context.Context) {
 			c.now = time.Now().UTC()
 			handle()
 		case <-tick.C:
-			if n++; c.State().Has(fsm.Capacity) {
-				c.pass(ctx, n >= ticksPerPlan, n%ticksPerPlan == 0)
-			}
+			n++
+			c.pass(ctx, n >= ticksPerPlan, n%ticksPerPlan == 0)
 		}
 	}
 }

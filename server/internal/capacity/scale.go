@@ -78,7 +78,7 @@ func (c *Controller) scale(ctx context.Context, environments []forestall.Environ
 		for _, size := range e.Provider.Sizes { // serve the demand before any spare pool, because both compete for the limits
 			have, reasons := stocks[size.Name], demand[offerKey{e.ID, size.Name}]
 			for have.pending < len(reasons) {
-				if !c.add(ctx, e, have, reasons[have.pending], true) {
+				if !c.add(ctx, e, have, reasons[have.pending], "", true) {
 					break
 				}
 			}
@@ -129,7 +129,7 @@ func (c *Controller) freeSlots(s fsm.State, h fsm.Host) int {
 }
 
 // add requests one more running host, and reports whether the limits allowed it.
-func (c *Controller) add(ctx context.Context, e forestall.Environment, have *stock, reason string, useStopped bool) bool {
+func (c *Controller) add(ctx context.Context, e forestall.Environment, have *stock, reason string, code forestall.ReasonCode, useStopped bool) bool {
 	if have.size.Name == "" || c.ledger(e.ID).Blocked[have.size.Name].Active(c.now) {
 		return false
 	}
@@ -142,6 +142,7 @@ func (c *Controller) add(ctx context.Context, e forestall.Environment, have *sto
 	if useStopped && spare >= 0 {
 		h, to, paid = have.stopped[spare], fsm.HostStarting, have.stopped[spare].HourlyCost()
 	}
+	h.Code = c.State().Storable(code)
 	if c.State().Spending(e).Blocks(h.Size.HourlyCost-paid, to == fsm.HostRequested) != "" || !c.move(ctx, h, to, reason) {
 		return false
 	}
@@ -163,7 +164,7 @@ func (c *Controller) balance(ctx context.Context, e forestall.Environment, key o
 	surplus := func() int { return have.free + have.pending - want.RunningSlots }
 	toStop := func() int { return want.StoppedHosts - len(have.stopped) - have.stopping }
 	for have.pending >= 0 && surplus() < max(0, toStop())*have.size.SlotCount() {
-		if !c.add(ctx, e, have, spareReason, surplus() < 0) {
+		if !c.add(ctx, e, have, spareReason, "", surplus() < 0) {
 			break
 		}
 	}
@@ -185,7 +186,7 @@ func (c *Controller) balance(ctx context.Context, e forestall.Environment, key o
 		case slots > 0 && toStop() > 0 && d >= min(stopAfter, e.Provider.IdleFor()):
 			have.stopping++
 			c.move(ctx, h, fsm.HostStopping, spareReason)
-		case h.Reason == trialReason && d >= stopAfter && c.now.Sub(h.Since) < 2*stopAfter:
+		case c.State().CodeOf(h.Code, h.Reason) == forestall.ReasonTrial && d >= stopAfter && c.now.Sub(h.Since) < 2*stopAfter:
 			c.move(ctx, h, fsm.HostDestroying, "the trial has succeeded")
 		case d >= e.Provider.IdleFor():
 			c.move(ctx, h, fsm.HostDestroying, unused)

@@ -8,8 +8,6 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-const trialReason = "trial of the provider"
-
 // reliedOn returns the host sizes that automatic groups would create only after a failure, followed
 // by those that they avoid because of a failed launch. Without a trial, neither would be tested.
 func (s solution) reliedOn() []offerKey {
@@ -34,7 +32,7 @@ func (c *Controller) startTrial(ctx context.Context, e forestall.Environment, st
 	seen := map[offerKey]bool{}
 	for _, key := range c.relied {
 		if have := stocks[key.size]; key.environment == e.ID && have != nil && !seen[key] {
-			if seen[key] = true; s.UnprovenLaunch(e, key.size) != "" && c.add(ctx, e, have, trialReason, false) {
+			if seen[key] = true; s.UnprovenLaunch(e, key.size) != "" && c.add(ctx, e, have, fsm.ProviderTrial, forestall.ReasonTrial, false) {
 				return
 			}
 		}

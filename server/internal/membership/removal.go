@@ -42,7 +42,7 @@ func (ms *Members) isMember(id forestall.ServerID) bool {
 // first, because it has no effect while the server is a member.
 func (ms *Members) removeAndRevoke(ctx context.Context, w rpc.Write, id forestall.ServerID) error {
 	state, key := ms.Raft.State(), removedPrefix+string(id)
-	if !state.Has(fsm.Security) || !ms.isMember(id) {
+	if !ms.isMember(id) {
 		return ms.Raft.RemoveServer(ctx, id)
 	}
 	r := removal{At: time.Now().UTC(), CAs: tlsx.Fingerprints(ms.Keys.Current().Bundle())}

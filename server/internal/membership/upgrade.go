@@ -35,6 +35,8 @@ func (u *upgrade) due(members []consensus.Server, current fsm.FeatureVersion, no
 	switch {
 	case all <= max(current, 1):
 		u.next = 0
+	case current < fsm.Previous && all >= fsm.Previous: // a downgrade goes no further back than the previous release
+		return fsm.Previous
 	case all != u.next:
 		u.next, u.since = all, now
 		log.Info("all servers support a newer cluster feature version; a downgrade is possible until it is enabled",

@@ -21,11 +21,11 @@ func TestFeatureVersionIsRaisedOneDayAfterLastUpgrade(t *testing.T) {
 		rules fsm.FeatureVersion
 		want  fsm.FeatureVersion
 	}{
-		{0, "s2", 1, 0},
+		{0, "s2", fsm.Previous, 0},
 		{48, "s3", fsm.Newest, 0}, // s2 blocks the change
 		{49, "s2", fsm.Newest, 0},
 		{72, "", 0, 0},
-		{72, "s3", 1, 0}, // s3 was downgraded
+		{72, "s3", fsm.Previous, 0}, // s3 was downgraded
 		{73, "s3", fsm.Newest, 0},
 		{96, "", 0, 0},
 		{97, "", 0, fsm.Newest},
@@ -33,7 +33,7 @@ func TestFeatureVersionIsRaisedOneDayAfterLastUpgrade(t *testing.T) {
 		if c.says != "" {
 			u.supported[c.says] = c.rules
 		}
-		if got := u.due(members, 0, statetest.Noon.Add(time.Duration(c.hour)*time.Hour), slog.New(slog.DiscardHandler)); got != c.want {
+		if got := u.due(members, fsm.Previous, statetest.Noon.Add(time.Duration(c.hour)*time.Hour), slog.New(slog.DiscardHandler)); got != c.want {
 			t.Errorf("after %d hours, %s knowing %d: %d, want %d", c.hour, c.says, c.rules, got, c.want)
 		}
 	}
@@ -42,5 +42,15 @@ func TestFeatureVersionIsRaisedOneDayAfterLastUpgrade(t *testing.T) {
 	}
 	if got := u.due(append(members, consensus.Server{ID: "s4"}), 0, statetest.Noon.Add(200*time.Hour), slog.New(slog.DiscardHandler)); got != 0 {
 		t.Errorf("raised to %d though s4 has not reported its version", got)
+	}
+}
+
+func TestVersionBelowThePreviousReleaseIsRaisedToItAtOnce(t *testing.T) {
+	members := []consensus.Server{{ID: "s1"}, {ID: "s2"}}
+	for other, want := range map[fsm.FeatureVersion]fsm.FeatureVersion{fsm.Newest: fsm.Previous, fsm.Previous: fsm.Previous, fsm.Previous - 1: 0} {
+		u := upgrade{supported: map[forestall.ServerID]fsm.FeatureVersion{"s1": fsm.Newest, "s2": other}}
+		if got := u.due(members, fsm.Models, statetest.Noon, slog.New(slog.DiscardHandler)); got != want {
+			t.Errorf("beside a server with version %d: raised to %d, want %d", other, got, want)
+		}
 	}
 }
