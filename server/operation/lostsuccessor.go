@@ -2,11 +2,11 @@ package operation
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/facts"
 )
 
 // stepFenceLost fences a destination whose agent was lost during the promotion. The promotion may
@@ -37,7 +37,7 @@ func (r run) fenceSuccessor(m forestall.Resource) Step {
 			return do(quarantine, choose)
 		case volatile || !r.reachable(m):
 			choose.Message += "; any writes that it acknowledged are lost"
-			choose.Escalate = r.s.Has(fsm.ConcurrentRecovery) && (r.op.Kind == forestall.Switchover || r.op.Kind == forestall.Failback)
+			choose.Escalate = r.op.Kind == forestall.Switchover || r.op.Kind == forestall.Failback
 			return do(quarantine, choose)
 		case m.ID == r.src.ID:
 			return do(append([]fsm.Command{quarantine}, r.fallBack()...)...)
@@ -49,33 +49,18 @@ func (r run) fenceSuccessor(m forestall.Resource) Step {
 // mayHaveOwnWrites reports whether m was lost at a time when it could acknowledge writes that the
 // next candidate would lack.
 func (r run) mayHaveOwnWrites(m forestall.Resource) bool {
-	if !r.s.Has(fsm.Availability) || !strings.HasPrefix(r.op.Step, string(stepFenceLost)) || r.src.ID == "" || r.neverLeased(m) {
+	if !strings.HasPrefix(r.op.Step, string(stepFenceLost)) || r.src.ID == "" || r.neverLeased(m) {
 		return false
 	}
-	confirms := func(other forestall.Resource) bool { return fsm.MayConfirmFor(other, m.ID) }
-	return fsm.CommitsUnreported(r.spec, r.src.ID, m.ID) && !fsm.MustKeepCommits(r.g, r.op) ||
-		r.spec.Capabilities().Synchronous && slices.ContainsFunc(r.s.ResourcesOf(r.op.Group), confirms)
-}
-
-// acceptsLoss reports whether an operator or the policy allows the operation to lose acknowledged writes.
-func (r run) acceptsLoss() bool {
-	approved := r.op.Kind == forestall.Failover && r.op.Manual == nil || r.spec.Policy.AutonomyFor[forestall.Failover] == forestall.Auto
-	return fsm.AcceptsLoss(r.op) || approved && r.spec.Capabilities().Sync.Standbys == 0
-}
-
-// stoppedBy describes why res cannot write once its lease has expired, or returns "" if it might.
-func (r run) stoppedBy(res forestall.Resource) string {
-	switch {
-	case res.Fenceable != "":
-		return res.Fenceable
-	case r.neverLeased(res):
-		return "it never began its promotion"
-	case r.s.Has(fsm.Availability) && res.Role == forestall.RoleStandby && fsm.StartsReadOnly(r.spec):
-		return stoppedByGuardian(res)
+	move := facts.Move{Source: r.src.ID, Destination: m.ID}
+	if fsm.MustKeepCommits(r.g, r.op) { // the next candidate is compared with the former primary's standbys
+		move.Source = ""
 	}
-	return ""
+	return facts.MayCommitAlone(new(r.spec.Capabilities()), move, r.members())
 }
 
-func stoppedByGuardian(res forestall.Resource) string {
-	return "the guardian on " + string(res.Node) + " stops it when the lease expires"
+// acceptsLoss reports whether an operator or the spec allows the operation to lose the writes that
+// only a lost primary has.
+func (r run) acceptsLoss() bool {
+	return fsm.AcceptsLoss(r.op) || r.acceptedLoss() == facts.LossRecent && facts.LeastLoss(new(r.spec.Capabilities())) == facts.LossRecent
 }

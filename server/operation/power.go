@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/server/internal/facts"
 )
 
 // agentStopsWithin is how long a connected agent may try to stop a writer before its
@@ -25,7 +26,7 @@ func (r run) needsPowerOff(res forestall.Resource) (successor forestall.NodeID, 
 		return "", false
 	}
 	wait := forestall.LeaseExpiryWait(r.s.Cluster().LeaseTTL)
-	if res.Fenceable != "" && r.spec.Policy.OnControlLoss != forestall.KeepWriting {
+	if r.fencing(res).Method == facts.ByLease {
 		wait *= 3 // lease expiry is proof once the peers' grants have expired too
 	}
 	if r.reachable(res) && r.spec.Capabilities().Fenceable {

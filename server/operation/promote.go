@@ -8,6 +8,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/facts"
 )
 
 // catchUpWithin is how long a stopped primary's successor may take to become promotable
@@ -24,17 +25,15 @@ func (r run) blocker() string {
 		return err.Error()
 	}
 	src, dst := r.v.Seen[r.src.ID], r.v.Seen[r.dst.ID]
-	switch {
+	switch eligible := facts.Eligibility(&r.dst, r.op.ID); {
 	case !r.v.Connected[r.dst.Node]:
 		return fmt.Sprintf("the agent on %s is not connected", r.dst.Node)
-	case r.dst.Standby.NoPromotion:
-		return "its standby rule excludes it from promotion"
-	case r.dst.Phase != forestall.Steady:
-		return fmt.Sprintf("it is in phase %s", r.dst.Phase)
+	case !eligible.OK:
+		return eligible.Why
 	case dst.Replayed.Known() && dst.Running == "no":
 		return "it is stopped, so it cannot receive the primary's last writes; switch over to a hot standby"
-	case dst.Replayed.Known() && dst.Replayed.Timeline < src.Replayed.Timeline:
-		return fmt.Sprintf("it is on timeline %d and the primary is on timeline %d", dst.Replayed.Timeline, src.Replayed.Timeline)
+	case dst.Replayed.Known() && dst.Replayed.CompareTimeline(src.Replayed) < 0:
+		return fmt.Sprintf("it is at %s, on an earlier timeline than the primary at %s", dst.Replayed, src.Replayed)
 	case dst.Flush.Stalled && dst.Received.Known() && dst.Received.Less(src.Received):
 		return fmt.Sprintf("it has stopped receiving the primary's log at %s; check its disk and the network", dst.Received)
 	}
@@ -63,8 +62,7 @@ func (r run) agentSilent(res forestall.Resource) bool {
 // mayEscalate reports whether a move whose source failed may continue as a failover. With
 // asynchronous replication that can lose writes, which needs consent (safety rule 3).
 func (r run) mayEscalate() bool {
-	can := r.spec.Capabilities()
-	return r.op.Kind == forestall.Failover || !can.HoldsData || can.Sync.Standbys > 0 || r.spec.Policy.AutonomyFor[forestall.Failover] == forestall.Auto
+	return r.op.Kind == forestall.Failover || facts.LeastLoss(new(r.spec.Capabilities())) <= r.acceptedLoss()
 }
 
 // successor returns the resource to promote, or why there is none. unchecked is true if
@@ -99,7 +97,7 @@ func (r run) lastResort(p fsm.Proof, why string) []fsm.Command {
 // the last lease that this leader granted was the former primary's. An agent promotes only
 // while it holds a lease, so res is still a standby.
 func (r run) neverLeased(res forestall.Resource) bool {
-	return r.s.Has(fsm.Availability) && res.Role == forestall.RoleStandby && r.src.Phase == forestall.Quarantine &&
+	return res.Role == forestall.RoleStandby && r.src.Phase == forestall.Quarantine &&
 		r.v.LeaseEpoch != 0 && r.v.LeaseEpoch <= r.src.Epoch
 }
 

@@ -123,7 +123,7 @@ func TestStaleStandbyIsNotPromotable(t *testing.T) {
 		v: View{Seen: map[forestall.ResourceID]Observation{"b": ready}},
 	}
 	for stale, want := range map[time.Time]bool{{}: true, noon.Add(-time.Second): false} {
-		if fit, why := r.canPromote(forestall.Resource{ID: "b", StaleSince: stale}); fit != want {
+		if fit, why := r.canPromote(forestall.Resource{ID: "b", Role: forestall.RoleStandby, Phase: forestall.Steady, StaleSince: stale}); fit != want {
 			t.Errorf("stale since %s: %t, %s", stale, fit, why)
 		}
 	}

@@ -77,7 +77,7 @@ func (r run) awaitRelease(writer forestall.Resource) (s Step, pending bool) {
 // route that queues clients. Without queuing, the restarted database would accept connections
 // before its promotion, and reject their writes.
 func (r run) queueForRestart(c ...fsm.Command) Step {
-	if r.s.Has(fsm.QueuedRestarts) && r.spec.Capabilities().HoldsData && r.src.Health == forestall.HealthFailed && len(r.g.Route.Endpoints) > 0 {
+	if r.spec.Capabilities().HoldsData && r.src.Health == forestall.HealthFailed && len(r.g.Route.Endpoints) > 0 {
 		c = append(c, r.route(routing.WithWeights(r.g.Route, nil), r.g.NextEpoch()))
 	}
 	return do(c...)

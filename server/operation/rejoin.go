@@ -82,11 +82,11 @@ func (r run) runRejoin() Step {
 
 // failRejoin ends the operation as failed. The resource keeps its data.
 func (r run) failRejoin(format string, args ...any) Step {
-	why := fmt.Sprintf(format, args...)
+	end := fsm.EndOperation{ID: r.op.ID, State: forestall.FailedOperation, Error: fmt.Sprintf(format, args...)}
 	if r.spec.Capabilities().HoldsData && !r.isWriting(r.src) {
-		why = fsm.PrimaryNotServing + why
+		end.Error, end.Code = fsm.PrimaryNotServing+end.Error, r.s.Storable(forestall.ReasonPrimaryNotServing)
 	}
-	return r.endRejoin(fsm.EndOperation{ID: r.op.ID, State: forestall.FailedOperation, Error: why})
+	return r.endRejoin(end)
 }
 
 // isWriting reports whether res has not failed, and its agent has just seen it as the primary.

@@ -82,7 +82,11 @@ func (r run) relocate() Step {
 		case failure != "":
 			return r.abort("%s", failure)
 		}
-		return r.moved(fsm.ProofSelfFence, res.Message)
+		vacate := r.advance("vacate", "%s", res.Message)
+		if r.s.Has(fsm.ReasonCodes) {
+			vacate.Paused = res.Paused.D()
+		}
+		return do(fsm.Relocate{Operation: r.op.ID, Proof: fsm.ProofSelfFence}, vacate)
 	case "undo":
 		if r.steps("migrate") == 0 {
 			return do(r.newStep("cleanup", "the VM has not left %s", r.op.SourceNode))

@@ -157,7 +157,7 @@ func (r run) restartWriter() Step {
 	switch res := r.v.Tasks[t.ID]; {
 	case res.Done && res.OK:
 		return r.restarted(res)
-	case res.Done && res.Refused && r.s.Has(fsm.EpochRetry):
+	case res.Done && res.Refused:
 		return r.queueForRestart(r.nextEpoch("", forestall.Position{}), r.newStep(string(forestall.VerbActivate), "%s; epoch %d granted to %s for another attempt", res.Message, r.g.NextEpoch(), r.src.ID))
 	case res.Done:
 		return r.fail("%s is read-only: %s", r.src.ID, res.Message)

@@ -20,9 +20,6 @@ const (
 	stepDone    = "done"
 )
 
-// notRebuilt is part of the message of a step whose standby could not be rebuilt.
-const notRebuilt = " was not rebuilt: "
-
 // restoreBackup recovers a backup beside the running primary. It then stops the primary, starts it
 // on the recovered data in a new epoch, and rebuilds the standbys.
 func (r run) restoreBackup() Step {
@@ -42,9 +39,9 @@ func (r run) restoreBackup() Step {
 	case stepRebuild:
 		return r.rebuildStandby()
 	}
-	for _, st := range r.op.Steps {
-		if strings.Contains(st.Message, notRebuilt) {
-			return r.fail("the data was restored, but %s; it cannot be promoted until it has rejoined", st.Message)
+	for _, m := range r.s.ResourcesOf(r.op.Group) {
+		if m.Phase == forestall.Quarantine && m.Epoch == r.g.Epoch { // only a rebuild gives a copy the new epoch
+			return r.fail("the data was restored, but %s was not rebuilt: %s; it cannot be promoted until it has rejoined", m.ID, m.Reason)
 		}
 	}
 	return do(r.end())
@@ -167,10 +164,10 @@ func (r run) rebuildStandby() Step {
 	case failure != "":
 		back := r.transition(r.dst.ID, fsm.TriggerAbort, "%s", failure)
 		back.Phase = forestall.Quarantine
-		return r.rebuildNext(string(r.dst.ID)+notRebuilt+failure, back)
+		return r.rebuildNext(string(r.dst.ID)+" was not rebuilt: "+failure, back)
 	case !done:
 		return r.inFlight(t, res)
-	case !ready || r.v.Seen[r.dst.ID].Replayed.Timeline < res.Position.Timeline:
+	case !ready || r.v.Seen[r.dst.ID].Replayed.CompareTimeline(res.Position) < 0:
 		return r.awaitReady(cmp.Or(why, "its last report is from before the rebuild"))
 	}
 	return r.rebuildNext(fmt.Sprintf("%s: %s", r.dst.ID, res.Message), r.readyTransition())

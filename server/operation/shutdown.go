@@ -55,7 +55,7 @@ func (r run) obstructsShutdown() string {
 // host is no longer shutting down.
 func (r run) awaitApproval() Step {
 	if r.s.HandsOver(r.op) && !(r.shuttingDown(r.src.Node) && r.v.Connected[r.src.Node]) {
-		return do(fsm.EndOperation{ID: r.op.ID, State: forestall.Cancelled, Error: "withdrawn: the shutdown of " + string(r.src.Node) + " has ended"})
+		return do(r.s.Withdrawal(r.op.ID, "the shutdown of "+string(r.src.Node)+" has ended"))
 	}
 	return wait("waiting for approval: run forestall operation approve %s", r.op.ID)
 }

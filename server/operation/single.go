@@ -10,6 +10,7 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/routing"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/facts"
 )
 
 // This file implements the moves of a single-writer group (docs/adr/0040). Unlike in a
@@ -241,7 +242,7 @@ func (r run) awaitFenceProof(res forestall.Resource, with func(fsm.Transition) S
 		return with(quarantine)
 	case missing == "":
 		quarantine.Proof, quarantine.Lease = fsm.ProofLease, over
-		quarantine.Reason = fmt.Sprintf("its lease for epoch %d was not renewed for %s, and %s", over.Epoch, over.Idle.Round(time.Millisecond), r.stoppedBy(res))
+		quarantine.Reason = fmt.Sprintf("its lease for epoch %d was not renewed for %s, and %s", over.Epoch, over.Idle.Round(time.Millisecond), r.fencing(res).Guardian)
 		return with(quarantine)
 	case done && r.v.Connected[res.Node] && r.since() >= r.backoff(string(forestall.VerbFence)): // the agent is connected, so retry
 		return do(r.nextAttempt("fencing not confirmed: %s", cmp.Or(failure, "some of its processes may still be running")))
@@ -265,7 +266,7 @@ func (r run) leaseExpiry(res forestall.Resource) (over fsm.LeaseOver, missing st
 	by := r.grantsStoppedBy(res)
 	mayContinue := r.s.CheckStopsWithoutGrants(res, by)
 	switch {
-	case r.stoppedBy(res) == "":
+	case r.fencing(res).Guardian == "":
 		return over, fmt.Sprintf("lease expiry does not prove that it has stopped (%s); %s",
 			cmp.Or(r.v.Seen[res.ID].Unfenceable, "its agent has not confirmed that it can be fenced"), r.fenceHint(res))
 	case r.v.LeaseIdle <= expiry:
@@ -288,7 +289,7 @@ func Fenceable(s fsm.State, g forestall.GroupID, seen map[forestall.ResourceID]O
 		if !s.HoldsLease(res) || now.Sub(at.At) > freshFor || !known {
 			continue
 		}
-		by := stoppedByGuardian(res)
+		by := facts.StoppedByGuardian(res.Node)
 		if at.Unfenceable != "" {
 			by = ""
 		}
@@ -356,11 +357,11 @@ func (r run) candidate() (best forestall.Resource, why string) {
 	}
 	why = "there is no standby"
 	for _, m := range r.s.ResourcesOf(r.op.Group) {
-		if m.Role != forestall.RoleStandby || m.Phase != forestall.Steady || m.ID == r.op.Source || m.Claim != "" && m.Claim != r.op.ID {
+		if m.Role != forestall.RoleStandby || m.Phase != forestall.Steady || m.ID == r.op.Source {
 			continue
 		}
 		if fit, not := r.canPromote(m); !fit {
-			why = fmt.Sprintf("%s: %s", m.ID, not)
+			why = not
 			continue
 		}
 		if compared != nil {
@@ -385,34 +386,25 @@ func (r run) prefers(a, b forestall.Resource) bool {
 	return a.ID == r.op.Destination || b.ID != r.op.Destination && a.Standby.Priority > b.Standby.Priority
 }
 
-// primaryLostItsData reports whether the source held its data only in a process that has exited.
-func (r run) primaryLostItsData() bool {
-	seen := r.v.Seen[r.src.ID]
-	return r.spec.Capabilities().Volatile && (seen.Running == "no" || seen.Role == forestall.RoleStandby)
-}
-
 // canPromote reports whether m works and has all required data, and otherwise why not.
 func (r run) canPromote(m forestall.Resource) (bool, string) {
 	s, ok := r.v.Seen[m.ID]
+	eligible, loss := facts.Eligibility(&m, r.op.ID), r.loss(m)
 	switch final := r.op.Final; {
-	case m.Health == forestall.HealthFailed:
-		return false, "it failed: " + m.Reason
-	case m.Standby.NoPromotion:
-		return false, "its standby rule excludes it from promotion"
-	case fsm.ExceedsLagLimit(r.op, m) && !r.primaryLostItsData():
-		return false, "its lag exceeds policy.on_failure.max_lag"
+	case !eligible.OK:
+		return false, eligible.Why
+	case loss.Cause != facts.OtherCause && loss.Kind > r.acceptedLoss(): // flushedPositions checks the synchronous standbys
+		return false, loss.Why
 	case !ok || r.now.Sub(s.At) > freshFor:
-		return false, "no recent report from its agent"
-	case final.Known() && (s.Replayed.Timeline != final.Timeline || s.Replayed.Offset < final.Offset):
-		return false, fmt.Sprintf("it has replayed up to %s and must reach %s", s.Replayed, final)
+		return false, "no recent report about " + string(m.ID)
+	case final.Known() && !s.Replayed.Contains(final):
+		return false, fmt.Sprintf("%s has replayed up to %s and must reach %s", m.ID, s.Replayed, final)
 	case r.s.MayActivate(r.op, m, r.now) != nil && r.op.NoReturn:
 		return false, r.s.MayActivate(r.op, m, r.now).Error()
-	case fsm.CheckReplicatedFrom(r.g, r.op, m) != nil:
-		return false, fmt.Sprintf("it has not replicated from %s since that primary was promoted", r.op.Source)
 	case s.Ready, m.Tier == forestall.Cold, s.Running == "yes" && s.Replayed.Known():
 		return true, "" // a running standby may report that it is not ready because its primary is down
 	}
-	return false, cmp.Or(s.Why, "not ready")
+	return false, string(m.ID) + " is not ready: " + cmp.Or(s.Why, "no reason reported")
 }
 
 // completePromotion runs the steps after the point of no return. They end with a verified
@@ -432,7 +424,7 @@ func (r run) completePromotion(verb string) Step {
 			if r.waited() < catchUpWithin && r.dst.Health != forestall.HealthFailed {
 				return r.awaitReplay(why)
 			}
-			return do(r.newStep("choose", "%s: %s", r.dst.ID, why))
+			return do(r.newStep("choose", "%s", why))
 		}
 		seen := r.v.Seen[r.dst.ID]
 		begin := r.transition(r.dst.ID, fsm.TriggerActivate, "activating")
@@ -473,7 +465,7 @@ func (r run) awaitPromotion() Step {
 		failure = fmt.Sprintf("the agent on %s stopped reporting", r.dst.Node)
 	}
 	switch {
-	case failure != "" && r.mayRetryPromotion(res):
+	case failure != "" && r.mayRetryPromotion():
 		// Retry on the same host: it may have acknowledged writes that no other member has.
 		return r.retryPromotion(res, failure)
 	case failure != "" && (!r.v.Seen[r.dst.ID].Glass.IsZero() || r.isLastCandidate() && r.attempts() < attemptsBeforeFence):
@@ -496,13 +488,10 @@ func (r run) awaitPromotion() Step {
 	return do(serving, r.route(routing.Only(r.g.Route, r.dst.ID, cmp.Or(res.Address, r.dst.Address)), r.g.Epoch), end)
 }
 
-// mayRetryPromotion reports whether the promotion that failed with result res may be retried
-// immediately on the same host. A promotion that the agent refused needs a new epoch, and thus
-// the EpochRetry feature version.
-func (r run) mayRetryPromotion(res forestall.TaskResult) bool {
+// mayRetryPromotion reports whether a failed promotion may be retried immediately on the same host.
+func (r run) mayRetryPromotion() bool {
 	return r.reachable(r.dst) && r.v.Seen[r.dst.ID].Glass.IsZero() &&
-		r.attempts() < attemptsBeforeFence && r.now.Sub(StepStart(r.op)) < activateWithin &&
-		(!res.Refused || r.s.Has(fsm.EpochRetry))
+		r.attempts() < attemptsBeforeFence && r.now.Sub(StepStart(r.op)) < activateWithin
 }
 
 // retryPromotion repeats the destination's activation. Only a refused task gets a new epoch,
@@ -544,7 +533,7 @@ func (r run) choose() Step {
 	// If a resource is still a standby after two attempts to promote it, both attempts were
 	// refused.
 	refused := best.ID == r.dst.ID && r.steps("activate") > 1
-	retry := r.s.Has(fsm.Availability) && fsm.Promoted(r.src, r.dst) && r.reachable(r.dst)
+	retry := fsm.Promoted(r.src, r.dst) && r.reachable(r.dst)
 	if retry && (named(r.dst.ID) || best.ID == "" && !back) {
 		return do(r.lastResort(fsm.ProofGone, "retrying the promotion")...)
 	}

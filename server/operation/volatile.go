@@ -23,8 +23,8 @@ func (r run) minPosition(verb forestall.TaskVerb, res forestall.Resource) (least
 			least = at
 		}
 	}
-	if !r.spec.Capabilities().Volatile { // an append-only file has no offset, but its timeline shows if it is lost or outdated
-		return forestall.Position{Timeline: least.Timeline}
+	if !r.spec.Capabilities().Volatile { // a log on disk may have no offset, but its timeline shows if it is lost or outdated
+		return least.TimelineStart()
 	}
 	return least
 }

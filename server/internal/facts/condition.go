@@ -1,0 +1,155 @@
+package facts
+
+import (
+	"time"
+
+	"github.com/forestall/forestall/api/forestall"
+)
+
+// Condition is the state of a resource according to current evidence. The zero value means that
+// nothing is known, which never means healthy.
+type Condition struct {
+	// Observed is true if its agent or a probe has reported recently. Otherwise only Silent is set.
+	Observed bool
+	// Silent is true if its agent has not reported for the group's failure grace period.
+	Silent bool
+	// Ready is true if its agent reports that it is ready for its role.
+	Ready bool
+
+	Process     Process
+	Reach       Reach
+	Replication Replication
+	// Paused is why a VM is paused, or empty.
+	Paused forestall.PauseCause
+}
+
+// Process is what a resource's own agent reports about its processes.
+type Process int
+
+// Values of Process. The processes run from ReadOnly on.
+const (
+	ProcessUnknown Process = iota
+	Exited
+	ReadOnly // it has the writer role but runs as a standby, as after a start outside Forestall
+	Starting // a database's primary that is not confirmed to accept writes
+	Running
+)
+
+// Reach is what the probes of all nodes show.
+type Reach int
+
+// Values of Reach. The probes count as failing from Overloaded on.
+const (
+	Unprobed Reach = iota
+	Reachable
+	PartlyReachable // probes pass on some nodes and fail on others
+	Overloaded      // all probes fail, but existing sessions still commit
+	Isolated        // it works on its own host, but no other node reaches it
+	Unresponsive    // all probes fail
+)
+
+// Replication is how well a standby keeps up with its primary.
+type Replication int
+
+// Values of Replication.
+const (
+	NotReplicating Replication = iota
+	CaughtUp                   // not ready, but it lacks at most the last seconds of writes
+	Flushing                   // not ready, but it keeps storing the primary's log
+	Stalled                    // it reports being ready, but has stopped receiving the log
+	Streaming
+)
+
+// ConditionOf returns the condition of r. seen may be nil. holdsData is true for a replicated database.
+func ConditionOf(r *forestall.Resource, holdsData bool, seen *Observation, now time.Time) Condition {
+	if seen == nil {
+		return Condition{}
+	}
+	if !Recent(seen.At, now) {
+		return Condition{Silent: seen.Silent}
+	}
+	c := Condition{Observed: true, Silent: seen.Silent, Ready: seen.Ready, Process: processOf(r, holdsData, seen), Reach: reachOf(seen)}
+	if r.Role == forestall.RoleStandby {
+		c.Replication = replicationOf(seen)
+	}
+	if !seen.Silent {
+		c.Paused = seen.Paused
+	}
+	return c
+}
+
+func processOf(r *forestall.Resource, holdsData bool, seen *Observation) Process {
+	switch {
+	case seen.Running == "no":
+		return Exited
+	case seen.Running != "yes":
+		return ProcessUnknown
+	case r.Role != forestall.RoleWriter:
+		return Running
+	case seen.ReadOnly:
+		return ReadOnly
+	case holdsData && !seen.Ready && !seen.Commits:
+		return Starting
+	}
+	return Running
+}
+
+func reachOf(seen *Observation) Reach {
+	switch fails, passes := len(seen.FailingFrom) > 0, len(seen.PassingFrom) > 0; {
+	case !fails && !passes:
+		return Unprobed
+	case !fails:
+		return Reachable
+	case seen.Isolated:
+		return Isolated
+	case passes:
+		return PartlyReachable
+	case seen.Commits:
+		return Overloaded
+	}
+	return Unresponsive
+}
+
+func replicationOf(seen *Observation) Replication {
+	switch {
+	case seen.Stalled:
+		return Stalled
+	case seen.Flushing:
+		return Flushing
+	case seen.CaughtUp:
+		return CaughtUp
+	case seen.Ready:
+		return Streaming
+	}
+	return NotReplicating
+}
+
+// Runs reports whether the resource's processes run, whether or not they serve.
+func (c Condition) Runs() bool { return c.Process >= ReadOnly }
+
+// Down reports whether the resource cannot serve until it is started again in its role.
+func (c Condition) Down() bool { return c.Process == Exited || c.Process == ReadOnly }
+
+// Failing reports whether the probes fail on every node, or the resource is isolated.
+func (c Condition) Failing() bool { return c.Reach >= Overloaded }
+
+// Hangs reports whether the resource has not stopped, but shows no sign of working although its
+// agent reports.
+func (c Condition) Hangs() bool { return c.Reach == Unresponsive && !c.Silent && !c.Down() }
+
+// Copy is a resource of a group with its condition. Resource is nil if there is no such resource.
+type Copy struct {
+	*forestall.Resource
+	Condition
+	// LastReady is when it was last seen ready, or zero.
+	LastReady time.Time
+}
+
+// CopyOf returns r with its condition; see ConditionOf.
+func CopyOf(r *forestall.Resource, holdsData bool, seen *Observation, now time.Time) Copy {
+	c := Copy{Resource: r, Condition: ConditionOf(r, holdsData, seen, now)}
+	if seen != nil {
+		c.LastReady = seen.ReadyAt
+	}
+	return c
+}

@@ -1,0 +1,179 @@
+package facts
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/server/fsm"
+)
+
+// LossKind is how many acknowledged writes a promotion may lose (safety rule 3). Higher is worse.
+type LossKind int
+
+// Values of LossKind.
+const (
+	// LossNone needs nobody's consent.
+	LossNone LossKind = iota
+	// LossRecent is the writes that an asynchronous standby had not received. The spec can accept it.
+	LossRecent
+	// LossUnproven is probably none, but too few synchronous standbys run to prove it. Only an
+	// operator can accept it.
+	LossUnproven
+	// LossUnbounded is any number of writes. Only an operator can accept it.
+	LossUnbounded
+)
+
+// LossCause identifies the causes of a loss that callers treat specially.
+type LossCause int
+
+// Values of LossCause.
+const (
+	OtherCause LossCause = iota
+	OwnWrites            // an interrupted promotion may have acknowledged writes
+	Stale                // the candidate has not replicated from the last primary
+	Lagging              // its lag exceeds policy.on_failure.max_lag
+)
+
+// Loss is what a promotion would lose.
+type Loss struct {
+	Kind  LossKind
+	Cause LossCause
+	// MayBeBehind is true for an asynchronous candidate that was not seen replicating until the
+	// primary failed. A restart of that primary is then the better choice.
+	MayBeBehind bool
+	Why         string
+	// Remedy is how to avoid the loss, or empty.
+	Remedy string
+}
+
+// Promotion describes making Candidate the writer of a group in place of Primary.
+type Promotion struct {
+	Can         *forestall.Capabilities
+	MultiWriter bool
+	// External is true while the group replicates from a primary outside Forestall.
+	External  bool
+	Candidate Copy
+	Primary   Copy
+	// Members lists all resources of the group.
+	Members []Copy
+	// Held is the set of standbys on which every acknowledged write is stored.
+	Held forestall.SyncSet
+	// Move is the running move, if it has fenced the primary and not yet promoted another one.
+	Move *Move
+}
+
+// Move is a move that has passed the point of no return.
+type Move struct {
+	Source, Destination forestall.ResourceID
+	// CleanStop is true if Source stopped at a known final position.
+	CleanStop bool
+}
+
+// LossOf returns which acknowledged writes p would lose. The operation that carries out a promotion
+// also compares the replication positions, which are final only once the primary has stopped.
+func LossOf(p Promotion) Loss {
+	m := p.Candidate
+	if l, decided := lossAfterMove(p); decided {
+		return l
+	}
+	switch {
+	case p.MultiWriter:
+		return Loss{Why: "the group has no single writer"}
+	case p.External && p.Move == nil:
+		return Loss{Why: "its agent first checks that it has all writes of the external primary"}
+	case m.Role != forestall.RoleStandby, m.Health == forestall.HealthFailed, !p.Can.HoldsData && m.Phase != forestall.Steady:
+		return Loss{Kind: LossUnbounded, Why: fmt.Sprintf("%s is %s, so its data cannot be verified", m.ID, m.State())}
+	case p.Move != nil && p.Move.CleanStop:
+		return Loss{Why: "the primary stopped cleanly, and only a resource with all of its writes is promoted"}
+	case p.Can.Sync.Standbys > 0:
+		return synchronousLoss(p)
+	}
+	l := asynchronousLoss(p)
+	l.MayBeBehind = !m.StaleSince.IsZero() || p.Primary.Resource != nil && p.Primary.HealthSince.Sub(m.LastReady) > EvidenceTTL
+	return l
+}
+
+// lossAfterMove decides the cases in which an interrupted move has determined who has the writes.
+func lossAfterMove(p Promotion) (l Loss, decided bool) {
+	switch m, move := p.Candidate, p.Move; {
+	case move == nil:
+	case m.ID != move.Destination && promoting(p.Members, move.Destination) && MayCommitAlone(p.Can, *move, p.Members):
+		return Loss{
+			Kind: LossUnbounded, Cause: OwnWrites, Remedy: "wait until its agent completes the promotion",
+			Why: string(move.Destination) + " may have acknowledged writes during its promotion",
+		}, true
+	case m.ID == move.Source:
+		return Loss{Why: string(m.ID) + " is the former primary and has all acknowledged writes"}, true
+	case m.ID == move.Destination && m.Phase != forestall.Steady:
+		return Loss{Why: string(m.ID) + " passed the data checks when its promotion began"}, true
+	}
+	return Loss{}, false
+}
+
+func promoting(members []Copy, id forestall.ResourceID) bool {
+	return slices.ContainsFunc(members, func(m Copy) bool { return m.ID == id && Unfenced(m.Resource) })
+}
+
+// MayCommitAlone reports whether the destination of move can acknowledge writes before its promotion
+// is reported. A synchronous standby cannot, unless another member may replicate from it and confirm
+// its commits. The former primary can, because it has kept its standbys.
+func MayCommitAlone(can *forestall.Capabilities, move Move, members []Copy) bool {
+	confirms := func(m Copy) bool { return fsm.MayConfirmFor(*m.Resource, move.Destination) }
+	return can.HoldsData && (can.Sync.Standbys == 0 || move.Destination == move.Source) || can.Synchronous && slices.ContainsFunc(members, confirms)
+}
+
+func synchronousLoss(p Promotion) Loss {
+	if !slices.Contains(p.Held.Members, p.Candidate.ID) {
+		return Loss{Kind: LossUnbounded, Why: string(p.Candidate.ID) + " is not confirmed to have all acknowledged writes", Remedy: "wait for a synchronous standby to catch up, or repair it"}
+	}
+	running := 0
+	for _, m := range p.Members {
+		if m.ID == p.Candidate.ID || m.Runs() && m.Phase != forestall.Retiring && slices.Contains(p.Held.Members, m.ID) {
+			running++
+		}
+	}
+	why := fmt.Sprintf("every acknowledged write is on %s; %d available, %d needed", p.Held, running, p.Held.Quorum())
+	if running < p.Held.Quorum() {
+		return Loss{Kind: LossUnproven, Why: why, Remedy: "bring another synchronous standby back"}
+	}
+	return Loss{Why: why}
+}
+
+func asynchronousLoss(p Promotion) Loss {
+	switch m := p.Candidate; {
+	case !m.StaleSince.IsZero() && m.Tier != forestall.Cold:
+		return Loss{Kind: LossUnbounded, Cause: Stale, Why: string(m.ID) + " has not replicated from the last primary", Remedy: "let it rejoin as a standby of that primary"}
+	case !p.Can.HoldsData:
+		return Loss{Why: "the driver does not manage replicated data"}
+	case p.Can.Volatile && p.Primary.Down():
+		return Loss{Why: "the primary held its data only in memory, so the standbys have all that is left"}
+	case m.Lagging:
+		return Loss{Kind: LossUnbounded, Cause: Lagging, Why: "the lag of " + string(m.ID) + " exceeds policy.on_failure.max_lag", Remedy: "wait for a standby to catch up, or raise policy.on_failure.max_lag"}
+	}
+	l := Loss{
+		Kind: LossRecent, Why: "replication is asynchronous, so writes that " + string(p.Candidate.ID) + " has not received would be lost",
+		Remedy: "accept the loss of recent writes with policy.autonomy_for.failover: auto",
+	}
+	if key := p.Can.Keys.Sync; key != "" {
+		l.Remedy = "set " + key + ": 1, or " + l.Remedy
+	}
+	return l
+}
+
+// LeastLoss returns the loss that a failover risks even with the best possible candidate.
+func LeastLoss(can *forestall.Capabilities) LossKind {
+	if can.HoldsData && can.Sync.Standbys == 0 {
+		return LossRecent
+	}
+	return LossNone
+}
+
+// AcceptedLoss returns the worst loss that a spec accepts without an operator. policy.autonomy alone
+// accepts none, because the last observed lag does not bound the writes that a standby lacks.
+func AcceptedLoss(policy *forestall.Policy) LossKind {
+	if policy.AutonomyFor[forestall.Failover] == forestall.Auto {
+		return LossRecent
+	}
+	return LossNone
+}
