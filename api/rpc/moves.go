@@ -49,8 +49,10 @@ func (s moveService) StartEnvironmentMove(ctx context.Context, r *forestallpb.St
 	switch {
 	case kind == drain && (r.GetTo() != "" || r.GetAcceptDataLoss() || len(r.GetPoweredOff()) > 0):
 		faults = append(faults, &forestall.FieldError{Field: "kind", Value: r.GetKind(), Remedy: "use failover, or omit to, accept_data_loss and powered_off"})
-	case kind != drain && (r.GetNode() != "" || r.GetLasts() != nil):
-		faults = append(faults, &forestall.FieldError{Field: "kind", Value: r.GetKind(), Remedy: "use drain, or omit node and lasts"})
+	case kind != drain && (r.GetNode()+r.GetResource() != "" || r.GetLasts() != nil):
+		faults = append(faults, &forestall.FieldError{Field: "kind", Value: r.GetKind(), Remedy: "use drain, or omit node, resource and lasts"})
+	case r.GetNode() != "" && r.GetResource() != "":
+		faults = append(faults, &forestall.FieldError{Field: "node", Value: r.GetNode(), Remedy: "omit node or resource"})
 	}
 	faults = append(faults, checkLasts(r.GetLasts()))
 	if r.GetId() != "" {

@@ -14,7 +14,6 @@ import (
 func TestNoCommandWaitsForever(t *testing.T) {
 	for _, line := range []string{
 		"group delete shop --stop", "group release shop", "group switchover shop", "group restart shop",
-		"maintenance start node node-1 --drain --reason disk",
 	} {
 		for name, c := range map[string]struct {
 			loseLeader bool

@@ -42,6 +42,25 @@ func (r *rehearsal) activeOn(node string) (groups []forestall.GroupID) {
 	return groups
 }
 
+func TestDrainOfAResourceMovesOnlyThatResourceAndKeepsIt(t *testing.T) {
+	specs := []forestall.GroupSpec{spec("blog"), spec("shop")}
+	for i := range specs {
+		specs[i].Standbys, specs[i].Listen, specs[i].Policy.MinKeep = nil, nil, forestall.Duration(time.Hour)
+	}
+	rehearse(t, true, specs, func(t *testing.T, r *rehearsal) {
+		request := &pb.StartEnvironmentMoveRequest{Kind: "drain", Environment: "east", Resource: "shop-1", Reason: "test"}
+		m := awaitDrain(r.Cluster, slowCall(t, r.API.Moves().StartEnvironmentMove, request).GetMove(), "succeeded", r.pass)
+		drained, kept := r.State().Resource("shop-1")
+		other, _ := r.State().Resource("blog-1")
+		if len(m.GetGroups()) != 1 || m.GetResource() != "shop-1" || !kept || drained.IsActive() || !other.IsActive() {
+			t.Errorf("%v%s", m, r.describe())
+		}
+		if holds := r.State().Holds(); len(holds) != 1 || holds[0].Scope != forestall.ScopeResource {
+			t.Errorf("holds: %+v", holds)
+		}
+	})
+}
+
 // The default soak times alone would exceed the limit of awaitDrain.
 func TestDrainMovesIdleGroupsInParallelAcrossLeaderChange(t *testing.T) {
 	var specs []forestall.GroupSpec

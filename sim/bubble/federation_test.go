@@ -340,6 +340,35 @@ func TestFederationEvacuatesInDependencyOrder(t *testing.T) {
 	})
 }
 
+func TestReasonOfASwitchoverDoesNotMakeItPartOfAnEvacuation(t *testing.T) {
+	withSites(t, 1, func(_ *testing.T, s *sites) {
+		s.agent(s.east, "east-2", "apps", nil)
+		s.agent(s.west, "west-2", "apps", nil)
+		s.federate(false)
+		s.services(true, nil, "app")
+		s.until(time.Minute, "the start of the switchover", func() bool {
+			_, err := Try(s.east, s.east.API.StartOperation, &forestallpb.StartOperationRequest{Group: "app", Kind: "switchover", Reason: "evacuation of east (ticket 123)"})
+			return err == nil
+		})
+		s.untilIn("west.apps", "app")
+	})
+}
+
+func TestCrossSiteResourceIsDrained(t *testing.T) {
+	withSites(t, 1, func(t *testing.T, s *sites) {
+		s.agent(s.east, "east-2", "apps", nil)
+		s.agent(s.west, "west-2", "apps", nil)
+		s.federate(false)
+		s.services(true, nil, "app")
+		r := Call(s.east, s.east.API.GetResource, &forestallpb.GetResourceRequest{Id: "app-1"}).GetResource()
+		request := &forestallpb.StartEnvironmentMoveRequest{Kind: "drain", Environment: r.GetEnvironment(), Resource: r.GetId(), Reason: "test"}
+		awaitDrain(s.east, slowCall(t, s.east.API.Moves().StartEnvironmentMove, request).GetMove(), "succeeded", time.Sleep)
+		if drained, _ := s.state().Resource("app-1"); drained.IsActive() {
+			t.Errorf("app-1 is %s", drained.State())
+		}
+	})
+}
+
 func TestFederationSiteLossIsNotBlockedByStormMode(t *testing.T) {
 	withSites(t, 1, func(_ *testing.T, s *sites) {
 		s.agent(s.east, "east-2", "apps", nil)

@@ -45,14 +45,24 @@ func (a moveAPI) Start(ctx context.Context, w rpc.Write, r *forestallpb.StartEnv
 	for _, n := range r.GetPoweredOff() {
 		request.PoweredOff = append(request.PoweredOff, forestall.NodeID(n))
 	}
-	request.ID = cmp.Or(r.GetId(), a.unfinished(s, request), newMoveID(w, request.Kind))
-	_, own := s.Environment(request.To)
-	if request.To != "" && !own && !a.cfg.CrossSite.HasEnvironment(request.To) && r.GetId() == "" {
-		return nil, fmt.Errorf("environment %q: %w", request.To, forestall.ErrUnknown)
+	if request.Resource = forestall.ResourceID(r.GetResource()); request.Resource != "" {
+		drained, known := s.Resource(request.Resource)
+		if !known {
+			return nil, fmt.Errorf("resource %q: %w", request.Resource, forestall.ErrUnknown)
+		}
+		request.Node = drained.Node
 	}
 	hold, err := maintenanceFor(s, request, r)
 	if err != nil {
 		return nil, err
+	}
+	if !s.Has(fsm.EvacuationMoves) { // the maintenance alone then limits the drain to the resource
+		request.Resource = ""
+	}
+	request.ID = cmp.Or(r.GetId(), a.unfinished(s, request), newMoveID(w, request.Kind))
+	_, own := s.Environment(request.To)
+	if request.To != "" && !own && !a.cfg.CrossSite.HasEnvironment(request.To) && r.GetId() == "" {
+		return nil, fmt.Errorf("environment %q: %w", request.To, forestall.ErrUnknown)
 	}
 	checks, cancel := context.WithTimeout(ctx, MoveChecksWithin)
 	defer cancel()
@@ -63,7 +73,9 @@ func (a moveAPI) Start(ctx context.Context, w rpc.Write, r *forestallpb.StartEnv
 	if err != nil {
 		return nil, err
 	}
-	out = a.cfg.CrossSite.StartMove(ctx, w, start.Request, out)
+	if r.GetResource() == "" {
+		out = a.cfg.CrossSite.StartMove(ctx, w, start.Request, out)
+	}
 	if w.ValidateOnly {
 		out.Id, out.State, out.Evacuated, out.StartedAt = "", bulkmove.Planned, hold == nil && s.Evacuated(request.Environment), nil
 	}
@@ -80,7 +92,7 @@ func maintenanceFor(s fsm.State, m fsm.MoveRequest, r *forestallpb.StartEnvironm
 	if lasts := r.GetLasts().AsDuration(); lasts > 0 {
 		h.Until = h.Since.Add(lasts)
 	}
-	if datacenter := s.DatacenterOf(m.Environment); datacenter != "" {
+	if datacenter := s.DatacenterOf(m.Environment); datacenter != "" && m.Resource == "" {
 		if r.GetId() == "" {
 			return nil, &forestall.FieldError{Field: "environment", Value: r.GetEnvironment(), Remedy: "start the drain in datacenter " + datacenter}
 		}
@@ -124,7 +136,7 @@ func (a moveAPI) Get(ctx context.Context, r *forestallpb.GetEnvironmentMoveReque
 		local = bulkmove.Report(s, m, a.evidence.Waiting, time.Now())
 	}
 	crossSite := a.cfg.CrossSite.GetMove(ctx, environment, id, r.GetConsistency())
-	if crossSite == nil && local != nil && (id == latest.ID || local.GetKind() == string(fsm.MoveDrain)) && a.cfg.CrossSite.Hosts(environment) {
+	if crossSite == nil && local != nil && local.GetResource() == "" && (id == latest.ID || local.GetKind() == string(fsm.MoveDrain)) && a.cfg.CrossSite.Hosts(environment) {
 		local.Warnings = []string{"cross-site groups are not included; check forestall federation status, then repeat the command"}
 	}
 	if out := bulkmove.Merge(local, crossSite); out != nil {
@@ -139,7 +151,9 @@ func (a moveAPI) List(ctx context.Context, r *forestallpb.ListEnvironmentMovesRe
 		return nil, err
 	}
 	for _, m := range s.Moves() {
-		all = append(all, bulkmove.Summary(m))
+		if m.Kind != fsm.MoveEvacuation { // the federation's status shows those
+			all = append(all, bulkmove.Summary(m))
+		}
 	}
 	for _, m := range a.cfg.CrossSite.ListMoves(ctx, r.GetConsistency()) {
 		if i := slices.IndexFunc(all, func(own *forestallpb.EnvironmentMove) bool { return own.GetId() == m.GetId() }); i >= 0 {

@@ -5,23 +5,33 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/facts"
 	"github.com/forestall/forestall/server/scheduler"
 )
 
-// drainScope returns the scope of a drain. No destination may be in maintenance, so concurrent
-// drains do not send groups to each other.
+// drainScope returns the scope of a drain: what is in maintenance within its node or environment. No
+// destination may be in maintenance, so concurrent drains do not send groups to each other.
 func (in Input) drainScope(m fsm.Move) Scope {
 	_, name := m.Scope()
-	inside := func(e forestall.EnvironmentID, n forestall.NodeID) bool {
-		return e == m.Environment && (m.Node == "" || n == m.Node)
-	}
+	whole := in.inMaintenance(m.Scope())
 	return Scope{
 		Planned: forestall.Switchover, Destination: "outside " + name,
-		Leaves: func(_ forestall.GroupSpec, r forestall.Resource) bool { return inside(r.Environment, r.Node) },
+		Leaves: func(_ forestall.GroupSpec, r forestall.Resource) bool {
+			inside := r.Environment == m.Environment && (m.Node == "" || r.Node == m.Node) && (m.Resource == "" || r.ID == m.Resource)
+			return inside && (whole || m.State != fsm.MoveRunning || in.inMaintenance(forestall.ScopeResource, string(r.ID)))
+		},
 		Admits: func(e forestall.EnvironmentID, n forestall.NodeID) bool {
-			return !inside(e, n) && !Closed(in.State, e) && !in.inMaintenance(forestall.ScopeEnvironment, string(e)) && !in.inMaintenance(forestall.ScopeNode, string(n))
+			return !closed(in.State, e) && !in.inMaintenance(forestall.ScopeEnvironment, string(e)) && !in.inMaintenance(forestall.ScopeNode, string(n))
 		},
 	}
+}
+
+// maintained reports whether the maintenance of drain m continues. Below fsm.EvacuationMoves, the drain
+// of a resource is stored as that of its node.
+func (in Input) maintained(m fsm.Move) bool {
+	return in.inMaintenance(m.Scope()) || !in.State.Has(fsm.EvacuationMoves) && slices.ContainsFunc(in.State.ResourcesOn(m.Node), func(r forestall.Resource) bool {
+		return in.inMaintenance(forestall.ScopeResource, string(r.ID))
+	})
 }
 
 func (in Input) inMaintenance(scope forestall.ScopeKind, name string) bool {
@@ -40,7 +50,7 @@ func (j Job) failsOver(g forestall.Group) bool {
 // of a drain. Stopping the hosts then does it no further harm.
 func (p *planner) alreadyExited(g forestall.Group) bool {
 	return p.job.Drain && g.Spec.RollsOutChanges() && fsm.FreshStart(g.Spec) && !slices.ContainsFunc(p.State.ResourcesOf(g.Spec.ID), func(r forestall.Resource) bool {
-		exited := p.View.Nodes[r.Node].Connected && p.View.Seen[r.ID].Running == "no"
+		exited := p.View.Nodes[r.Node].Connected && p.copyOf(g, r).Process == facts.Exited
 		return r.IsActive() && p.job.Leaves(g.Spec, r) && !exited
 	})
 }
@@ -55,8 +65,8 @@ func (p *planner) rollBackSuspended(op forestall.Operation) []fsm.Command {
 		_, held := p.State.HoldAt(p.Now, forestall.Maintenance, op.Group, id)
 		return held
 	})
-	undo := fsm.AdvanceOperation{ID: op.ID, From: op.Step, To: "undo", Message: "replaced by the " + p.job.Reason, Undo: true}
-	if _, err := p.try(p.job.By, undo); err != nil || !suspended || op.Kind == forestall.Failover {
+	undo := fsm.AdvanceOperation{ID: op.ID, From: op.Step, To: "undo", Message: "replaced by the " + p.job.Move.OperationReason(), Undo: true}
+	if _, err := p.try(p.job.Move.RequestedBy, undo); err != nil || !suspended || op.Kind == forestall.Failover {
 		return nil
 	}
 	return []fsm.Command{undo}
@@ -81,6 +91,9 @@ func (p *planner) removeReplaced(g forestall.Group, done Step) Step {
 	running, _ := p.State.Operation(g.Operation)
 	for _, id := range replaced {
 		r, exists := p.State.Resource(id)
+		if p.inMaintenance(forestall.ScopeResource, string(id)) { // the operator wants to work on it
+			continue
+		}
 		empty := p.View.Seen[id].DataEmpty || r.Phase == forestall.Retiring
 		if !exists || (!empty || !p.View.Nodes[r.Node].Connected) && p.Now.Sub(p.View.Since) >= warmUp {
 			continue

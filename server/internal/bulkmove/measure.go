@@ -1,13 +1,13 @@
 package bulkmove
 
 import (
-	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/facts"
 	"github.com/forestall/forestall/server/operation"
 )
 
@@ -109,11 +109,11 @@ func (in Input) behind(primary forestall.Resource) (bytes map[forestall.Resource
 	written := last.Data.Received
 	for _, r := range in.State.ResourcesOf(primary.Group) {
 		seen, _ := in.Observed(r.ID)
-		if has := in.received(r.ID); has.Known() && has.Timeline == written.Timeline && has.Offset < written.Offset && seen.At.Sub(last.At) > time.Second {
+		if has := in.received(r.ID); written.Contains(has) && has.Less(written) && seen.At.Sub(last.At) > time.Second {
 			if bytes == nil {
 				bytes = map[forestall.ResourceID]uint64{}
 			}
-			bytes[r.ID] = written.Offset - has.Offset
+			bytes[r.ID] = uint64(has.Behind(written))
 		}
 	}
 	return bytes
@@ -129,9 +129,8 @@ func (in Input) count(rec fsm.GroupMove, g forestall.Group, op forestall.Operati
 	held, since := queued(op)
 	switch {
 	case op.Kind == forestall.Migrate:
-		pause, known := guestPause(op)
-		rec.Downtime += forestall.Duration(pause)
-		rec.Unmeasured = rec.Unmeasured || !known && op.State == forestall.Succeeded
+		rec.Downtime += guestPause(op)
+		rec.Unmeasured = rec.Unmeasured || guestPause(op) == 0 && op.State == forestall.Succeeded
 	case op.Kind != forestall.Failover:
 		rec.Downtime += forestall.Duration(held)
 	case op.State == forestall.Succeeded:
@@ -185,17 +184,12 @@ func queued(op forestall.Operation) (total time.Duration, since time.Time) {
 	return total, since
 }
 
-// pauseReport matches the hypervisor's measurement in the result of a live migration.
-var pauseReport = regexp.MustCompile(`the guest was paused for (\d+) ms`)
-
-func guestPause(op forestall.Operation) (time.Duration, bool) {
+// guestPause returns the hypervisor's measurement of how long the live migration op paused the guest.
+func guestPause(op forestall.Operation) (total forestall.Duration) {
 	for _, step := range op.Steps {
-		if match := pauseReport.FindStringSubmatch(step.Message); match != nil {
-			pause, err := time.ParseDuration(match[1] + "ms")
-			return pause, err == nil
-		}
+		total += step.Paused
 	}
-	return 0, false
+	return total
 }
 
 // dataLoss returns LossNone if a successful move is proven to have kept every acknowledged
@@ -206,7 +200,7 @@ func dataLoss(spec forestall.GroupSpec, op forestall.Operation) string {
 		return LossNone
 	case !can.HoldsData && spec.Kind == forestall.Database: // the data is replicated outside Forestall
 		return LossUnknown
-	case !can.HoldsData, !fsm.AcceptsLoss(op) && (op.Final.Known() && !op.Escalated || can.Sync.Standbys > 0):
+	case !can.HoldsData, !fsm.AcceptsLoss(op) && (op.Final.Known() && !op.Escalated || facts.LeastLoss(&can) == facts.LossNone):
 		return LossNone
 	}
 	return LossUnknown

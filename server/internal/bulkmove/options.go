@@ -8,6 +8,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/facts"
 	"github.com/forestall/forestall/server/operation"
 	"github.com/forestall/forestall/server/scheduler"
 )
@@ -145,17 +146,15 @@ func (m mover) copies(environments []forestall.EnvironmentID, test func(forestal
 	all := slices.DeleteFunc(m.State.ResourcesOf(m.g.Spec.ID), func(r forestall.Resource) bool {
 		return r.IsActive() || r.Standby.NoPromotion || !slices.Contains(environments, r.Environment) || !m.job.Admits(r.Environment, r.Node) || !test(r)
 	})
-	rank := func(r forestall.Resource) []int64 {
-		position, standby := m.received(r.ID), int64(0)
-		if r.Role == forestall.RoleStandby {
-			standby = 1
+	isStandby := map[forestall.Role]int{forestall.RoleStandby: 1}
+	slices.SortStableFunc(all, func(a, b forestall.Resource) int {
+		further := 0
+		if m.down { // a switchover waits for the standby to catch up
+			further = m.received(b.ID).Compare(m.received(a.ID))
 		}
-		if !m.down { // a switchover waits for the standby to catch up
-			position = forestall.Position{}
-		}
-		return []int64{-standby, -int64(position.Timeline), -int64(position.Offset), -int64(r.Standby.Priority), int64(slices.Index(environments, r.Environment))}
-	}
-	slices.SortStableFunc(all, func(a, b forestall.Resource) int { return slices.Compare(rank(a), rank(b)) })
+		return cmp.Or(isStandby[b.Role]-isStandby[a.Role], further, b.Standby.Priority-a.Standby.Priority,
+			slices.Index(environments, a.Environment)-slices.Index(environments, b.Environment))
+	})
 	return all
 }
 
@@ -200,9 +199,9 @@ func (m mover) moves(environments []forestall.EnvironmentID) [][]scheduler.Reque
 	}
 	if m.down {
 		base.Kind = forestall.Failover
-		if slices.Contains(m.job.PoweredOff, m.source.Node) && !m.connected(m.source) {
+		if slices.Contains(m.job.Move.PoweredOff, m.source.Node) && !m.connected(m.source) {
 			base.PoweredOff = m.source.Node
-			if all := forestall.NodeID(fsm.PoweredOffDatacenter + m.State.DatacenterOf(m.source.Environment)); slices.Contains(m.job.PoweredOff, all) {
+			if all := forestall.NodeID(fsm.PoweredOffDatacenter + m.State.DatacenterOf(m.source.Environment)); slices.Contains(m.job.Move.PoweredOff, all) {
 				base.PoweredOff = all
 			}
 		}
@@ -211,13 +210,9 @@ func (m mover) moves(environments []forestall.EnvironmentID) [][]scheduler.Reque
 	for _, r := range m.copies(environments, m.connected) {
 		a := base
 		a.Destination = r.ID
-		usable := r.Role == forestall.RoleStandby && r.Phase == forestall.Steady && r.Health != forestall.HealthFailed
-		if lastResort := m.down && can.HoldsData && fsm.Promotable(r); usable || lastResort {
+		if lastResort := m.down && can.HoldsData && fsm.Promotable(r); eligible(r) || lastResort {
 			toStandby = append(toStandby, a)
-			// A spec that allows automatic failover accepts data loss only for a standby that such a
-			// failover could promote.
-			accepted := usable && !r.Lagging && r.StaleSince.IsZero() && can.Sync.Standbys == 0 && m.g.Spec.Policy.AutonomyFor[forestall.Failover] == forestall.Auto
-			if a.AcceptDataLoss = true; m.down && (m.job.AcceptDataLoss || accepted) {
+			if a.AcceptDataLoss = true; m.down && (m.job.Move.AcceptDataLoss || m.specAcceptsLoss(r)) {
 				lossy = append(lossy, a)
 			}
 		}
@@ -235,6 +230,20 @@ func (m mover) moves(environments []forestall.EnvironmentID) [][]scheduler.Reque
 		return [][]scheduler.Request{toStandby, toNode, lossy}
 	}
 	return [][]scheduler.Request{toNode, toStandby}
+}
+
+// eligible reports whether r could be promoted once the group's running operation has ended.
+func eligible(r forestall.Resource) bool { return facts.Eligibility(&r, r.Claim).OK }
+
+// specAcceptsLoss reports whether a failover to r risks only the loss that the spec accepts for an
+// automatic one.
+func (m mover) specAcceptsLoss(r forestall.Resource) bool {
+	loss := facts.LossOf(facts.Promotion{Can: new(m.g.Spec.Capabilities()), Candidate: m.copyOf(m.g, r), Primary: m.copyOf(m.g, m.source)})
+	return eligible(r) && loss.Kind == facts.LossRecent && loss.Kind <= facts.AcceptedLoss(&m.g.Spec.Policy)
+}
+
+func (in Input) copyOf(g forestall.Group, r forestall.Resource) facts.Copy {
+	return facts.CopyOf(&r, g.Spec.Capabilities().HoldsData, new(in.View.Seen[r.ID]), in.Now)
 }
 
 // provision returns an operation that gives the group a standby in one of the environments.
@@ -259,9 +268,8 @@ func (m mover) provision(environments []forestall.EnvironmentID) (option, *refus
 	}
 	var asks []scheduler.Request
 	for _, r := range m.copies(environments, m.connected) {
-		ready := r.Role == forestall.RoleStandby && r.Phase == forestall.Steady && r.Health != forestall.HealthFailed
 		retried := slices.ContainsFunc(attempts, func(op forestall.Operation) bool { return op.Destination == r.ID })
-		if m.g.Spec.WriterPolicy != forestall.Multi && !can.FixedMembers && !retried && !ready {
+		if m.g.Spec.WriterPolicy != forestall.Multi && !can.FixedMembers && !retried && !eligible(r) {
 			asks = append(asks, scheduler.Request{Kind: forestall.PreProvision, Destination: r.ID})
 		}
 	}
@@ -306,13 +314,13 @@ func blockedBy(g forestall.Guard) string {
 }
 
 func (m mover) decide(a scheduler.Request) forestall.Decision {
-	a.By, a.Reason = m.job.By, m.job.Reason
+	a.By, a.Reason = m.job.Move.RequestedBy, m.job.Move.OperationReason()
 	return scheduler.Decide(scheduler.NewRequestSnapshot(m.State, m.View, m.g, m.Now, a))
 }
 
 // check runs the planner's and the state machine's checks of a manual operation.
 func (m mover) check(a scheduler.Request) (option, *refusal) {
-	a.By, a.Reason = m.job.By, m.job.Reason
+	a.By, a.Reason = m.job.Move.RequestedBy, m.job.Move.OperationReason()
 	d := m.decide(a)
 	if why := cmp.Or(m.checkNotTried(a), m.checkReady(a, d), vetoes(d)); why != nil {
 		return option{}, why
@@ -320,7 +328,10 @@ func (m mover) check(a scheduler.Request) (option, *refusal) {
 	if a.Kind != forestall.Deprovision && !m.job.Admits(d.Environment, d.Node) || a.Environment != "" && d.Environment != a.Environment {
 		return option{}, refuse("no destination is available %s; free a slot, add a node or a standby there, or end its maintenance", m.job.Destination)
 	}
-	op := scheduler.StartRequested(d, a, forestall.OperationID(fmt.Sprintf("%s-%s-m%d", m.g.Spec.ID, d.Operation, m.index)), m.State)
+	op := scheduler.StartRequested(d, a, fsm.MoveOperationID(m.g.Spec.ID, d.Operation, m.index), m.State)
+	if m.State.Has(fsm.ReasonCodes) {
+		op.Move = m.job.Move.ID
+	}
 	op.Step, op.StepSince, op.Restore = operation.FirstStep(a.Kind), m.Now, operation.RouteBeforeRestart(m.State, m.g)
 	next := option{op: op, commands: []fsm.Command{fsm.RecordDecision{Decision: d}, fsm.StartOperation{Operation: op}}}
 	var err error

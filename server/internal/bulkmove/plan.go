@@ -1,4 +1,5 @@
-// Package bulkmove moves many groups at once, such as all groups of an environment.
+// Package bulkmove moves many groups at once, for a drain, the failover or failback of an environment,
+// or the evacuation of a datacenter.
 //
 // [Plan] finds each group's next operation for a [Job], and [Advance] turns that into the
 // commands of a replicated fsm.Move. Both are pure functions of the cluster state and the
@@ -56,14 +57,13 @@ type Scope struct {
 // Job is an operator's request to empty a Scope.
 type Job struct {
 	Scope
-	By, Reason string // requester and reason recorded in each operation
+	// Move is the request, which each operation records. Its consent to data loss and its confirmation
+	// of a power-off are passed only to the failovers that need them.
+	Move fsm.MoveRequest
 	// Tried reports whether this request started op. A move that failed is not repeated.
 	Tried func(op forestall.Operation) bool
-	// Failover allows a failover from a source that does not work. AcceptDataLoss and
-	// PoweredOff are passed only to the failovers that need them.
-	Failover       bool
-	AcceptDataLoss bool
-	PoweredOff     []forestall.NodeID
+	// Failover allows a failover from a source that does not work.
+	Failover bool
 	// Drain is set if the scope is in maintenance. A group then leaves even if it cannot follow
 	// its dependencies.
 	Drain bool
@@ -87,6 +87,8 @@ type Step struct {
 	Method   forestall.OperationKind
 	From, To forestall.EnvironmentID
 	Detail   string
+	// Progress continues Detail with the current step of an operation. It changes too often to be stored.
+	Progress string
 	// Transient is set if a blocked group is likely to be unblocked without an operator.
 	Transient bool
 	// Operation is the next operation, which has passed its guards. Its ID is empty if there
@@ -95,6 +97,9 @@ type Step struct {
 	// Commands start Operation. They are nil while it waits for another group.
 	Commands []fsm.Command
 }
+
+// Describe returns the detail of s with its progress.
+func (s Step) Describe() string { return s.Detail + s.Progress }
 
 // Plan returns a step for each group in the job's scope and for each of also, in the order in
 // which they start: by priority, and each after its dependencies. Each step is checked against
@@ -202,7 +207,8 @@ func (p *planner) plan(g forestall.Group) Step {
 	}
 	switch {
 	case busy && isMove(op.Kind):
-		step.State, step.Method, step.To, step.Detail = Moving, op.Kind, p.destination(op), progress(op, p.Waiting(op.ID))
+		step.State, step.Method, step.To = Moving, op.Kind, p.destination(op)
+		step.Detail, step.Progress = progress(op, p.Waiting(op.ID))
 		if !warm || !p.stuck(op) {
 			return step
 		}
@@ -223,6 +229,7 @@ func (p *planner) plan(g forestall.Group) Step {
 		step.State, step.Detail = Blocked, fmt.Sprintf("%s is not working; run forestall group failover %s", source.ID, g.Spec.ID)
 		return step
 	}
+	step.Progress = ""
 	m := mover{planner: p, g: g, source: source, down: p.failed(source)}
 	next, refusal := m.next()
 	switch {
@@ -253,18 +260,22 @@ func (p *planner) completedStep(g forestall.Group) Step {
 
 // await describes a group that is busy with an operation other than a move.
 func (p *planner) await(step Step, op forestall.Operation) Step {
-	step.Detail = "waiting for " + progress(op, p.Waiting(op.ID))
+	step.Detail, step.Progress = progress(op, p.Waiting(op.ID))
 	switch {
 	case op.Kind == forestall.Rollout:
-		step.State, step.Detail = Blocked, fmt.Sprintf("rollout %s is running; wait for its end, or run forestall operation cancel %[1]s", op.ID)
+		step.State, step.Progress = Blocked, ""
+		step.Detail = fmt.Sprintf("rollout %s is running; wait for its end, or run forestall operation cancel %[1]s", op.ID)
 	case p.job.Tried(op):
-		step.State, step.To, step.Detail = Moving, op.Environment, progress(op, p.Waiting(op.ID))
+		step.State, step.To = Moving, op.Environment
+	default:
+		step.Detail = "waiting for " + step.Detail
 	}
 	return step
 }
 
-func progress(op forestall.Operation, waiting string) string {
-	return strings.TrimSuffix(fmt.Sprintf("%s %s, step %s: %s", op.Kind, op.ID, op.Step, waiting), ": ")
+// progress returns Step.Detail and Step.Progress for a running operation.
+func progress(op forestall.Operation, waiting string) (name, step string) {
+	return fmt.Sprintf("%s %s", op.Kind, op.ID), strings.TrimSuffix(fmt.Sprintf(", step %s: %s", op.Step, waiting), ": ")
 }
 
 func (p *planner) destination(op forestall.Operation) forestall.EnvironmentID {
@@ -284,7 +295,7 @@ func (p *planner) stuck(op forestall.Operation) bool {
 func (p *planner) unblocks(op forestall.Operation, source forestall.Resource) bool {
 	had := cmp.Or(op.Manual, &forestall.ManualFailover{})
 	return source.ID != "" && p.job.Failover && !p.job.Tried(op) &&
-		(p.job.AcceptDataLoss && !had.AcceptDataLoss || slices.Contains(p.job.PoweredOff, source.Node) && had.PoweredOff == "")
+		(p.job.Move.AcceptDataLoss && !had.AcceptDataLoss || slices.Contains(p.job.Move.PoweredOff, source.Node) && had.PoweredOff == "")
 }
 
 // reserve fills in a group's plan step with its next operation, and reserves the capacity and

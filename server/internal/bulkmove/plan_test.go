@@ -21,11 +21,11 @@ func TestPlanCountsSlotThatRunningOperationWillTake(t *testing.T) {
 			State: statetest.Build(t, statetest.Serving(
 				fsm.PutNode{Node: forestall.Node{ID: "n2", Environment: "east", Address: "10.0.0.2", Slots: slots, InstanceID: "i2"}},
 				fsm.PutGroup{Spec: forestall.GroupSpec{ID: "blog", Kind: forestall.Service, Driver: "fake", Home: "east", WriterPolicy: forestall.Multi}},
-				placing,
+				placing, fsm.SetHold{Hold: forestall.Hold{Mode: forestall.Maintenance, Scope: forestall.ScopeNode, Name: "n1", Actor: "operator", Reason: "test"}},
 			)...),
 		}
 		drain := fsm.Move{MoveRequest: fsm.MoveRequest{ID: "drain-1", Kind: fsm.MoveDrain, Environment: "east", Node: "n1", RequestedBy: "operator", Reason: "test"}}
-		if steps := Plan(in, jobOf(in, drain), nil); len(steps) != 1 || steps[0].State != want {
+		if steps := Plan(in, JobOf(in, drain), nil); len(steps) != 1 || steps[0].State != want {
 			t.Errorf("%d slots: got %+v, want one %s step", slots, steps, want)
 		}
 	}

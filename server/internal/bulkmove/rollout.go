@@ -19,13 +19,14 @@ func (p *planner) awaitRollout(step Step, op forestall.Operation, source foresta
 	if waits && fsm.BetweenRounds(op) || source.ID == "" && (!placed || !p.job.Leaves(g.Spec, added)) {
 		return step, false
 	}
-	step.Method, step.Detail = p.job.Planned, "waiting for "+progress(op, p.Waiting(op.ID))
+	step.Detail, step.Progress = progress(op, p.Waiting(op.ID))
+	step.Method, step.Detail = p.job.Planned, "waiting for "+step.Detail
 	if !waits {
 		return step, true
 	}
-	repeat := fsm.SteerRollout{ID: op.ID, Repeat: op.Step, Reason: "interrupted by the " + p.job.Reason}
-	if _, err := p.try(p.job.By, repeat); err == nil {
-		step.Commands = []fsm.Command{repeat}
+	repeat := fsm.SteerRollout{ID: op.ID, Repeat: op.Step, Reason: "interrupted by the " + p.job.Move.OperationReason()}
+	if _, err := p.try(p.job.Move.RequestedBy, repeat); err == nil {
+		step.Commands, step.Progress = []fsm.Command{repeat}, ""
 		step.Detail = fmt.Sprintf("removing %s; afterwards, continue with forestall rollout promote %s", op.Destination, op.Group)
 	}
 	return step, true

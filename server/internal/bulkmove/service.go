@@ -31,7 +31,7 @@ const (
 	parallelChecks = 64
 )
 
-// Config connects the environment moves of one log to its server.
+// Config connects the moves of one log to its server.
 type Config struct {
 	State func() fsm.State
 	// Input adds the leader's current observations to a state.
@@ -52,16 +52,15 @@ func (c Config) Run(ctx context.Context) {
 		case <-time.After(pause):
 		}
 		pause = idleEvery
-		for _, m := range c.State().Moves() {
-			if m.State.Final() {
-				continue
-			}
+		for _, m := range unfinished(c.State()) {
 			began := time.Now()
 			requests := Advance(c.Input(c.State()), m)
-			pause = max(tickEvery, 2*time.Since(began)) // leaves most of the CPU to the operations
+			if pause = max(tickEvery, 2*time.Since(began)); m.Kind == fsm.MoveEvacuation { // leaves most of the CPU to the operations
+				pause = max(idleEvery, 10*time.Since(began)) // it may stand for days
+			}
 			for _, err := range c.Propose(ctx, requests) {
 				if err != nil && ctx.Err() == nil { // the next pass plans again
-					c.Log.Warn("a step of an environment move was not committed", "reason", m.ID, "err", err)
+					c.Log.Warn("a step of a move was not committed", "reason", m.ID, "err", err)
 				}
 			}
 		}
@@ -174,7 +173,8 @@ func Report(s fsm.State, m fsm.Move, waiting func(forestall.OperationID) string,
 	for i, rec := range m.Groups {
 		g, _ := s.Group(rec.Group)
 		if op, ok := s.Operation(g.Operation); ok && rec.State == Moving && !m.State.Final() {
-			m.Groups[i].Detail = progress(op, waiting(op.ID))
+			name, step := progress(op, waiting(op.ID))
+			m.Groups[i].Detail = name + step
 		}
 	}
 	return message(m, now)
@@ -183,7 +183,7 @@ func Report(s fsm.State, m fsm.Move, waiting func(forestall.OperationID) string,
 // Summary returns a move without its groups.
 func Summary(m fsm.Move) *forestallpb.EnvironmentMove {
 	return &forestallpb.EnvironmentMove{
-		Id: m.ID, Environment: string(m.Environment), Node: string(m.Node), Kind: string(m.Kind), To: string(m.To), AcceptDataLoss: m.AcceptDataLoss, PoweredOff: texts(m.PoweredOff),
+		Id: m.ID, Environment: string(m.Environment), Node: string(m.Node), Resource: string(m.Resource), Kind: string(m.Kind), To: string(m.To), AcceptDataLoss: m.AcceptDataLoss, PoweredOff: texts(m.PoweredOff),
 		RequestedBy: m.RequestedBy, Reason: m.Reason, State: string(m.State), Evacuated: m.Evacuated, StartedAt: convert.Time(m.StartedAt), EndedAt: convert.Time(m.EndedAt),
 	}
 }

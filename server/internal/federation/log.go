@@ -95,7 +95,6 @@ func (l *logReplica) lead(ctx context.Context, term uint64) error {
 	defer cancel()
 	running.Go(func() { l.maintainMembers(ctx) })
 	running.Go(func() { l.followDemand(ctx) })
-	running.Go(func() { l.evacuate(ctx) })
 	running.Go(func() { l.raiseLogVersion(ctx) })
 	return l.Lead(ctx, crossSiteTerms+term, replica.Duties{
 		Cluster: sites.LogName, CA: l.participant.cfg.CA, StillDelegated: l.participant.StillDelegated,

@@ -37,9 +37,16 @@ func renameMove(req any, rename sites.Rename) forestall.EnvironmentID {
 	return forestall.EnvironmentID(*names[0])
 }
 
-// foreignMove reports whether req is about the move of another datacenter's environment. It
-// removes this datacenter's name from the environments in req.
+// foreignMove reports whether req is about the move of another datacenter's environment, or the
+// drain of a cross-site resource. It otherwise removes this datacenter's name from the environments in req.
 func (p *Participant) foreignMove(s fsm.State, req any) bool {
+	if r, ok := req.(*forestallpb.StartEnvironmentMoveRequest); ok {
+		_, local := s.Resource(forestall.ResourceID(r.GetResource()))
+		if crossSite, known := p.State().Resource(forestall.ResourceID(r.GetResource())); known && !local {
+			r.Environment = string(crossSite.Environment)
+			return true
+		}
+	}
 	e := renameMove(req, func(e forestall.EnvironmentID) forestall.EnvironmentID {
 		if _, own := s.Environment(e); own {
 			return e

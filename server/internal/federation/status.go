@@ -35,7 +35,7 @@ func (l *logReplica) status(plan string) *forestallpb.GetFederationResponse {
 			}
 		}
 		if out.Leader != "" && (m.Evacuated || d.Name == plan) {
-			m.Evacuation, _ = l.planEvacuation(d)
+			m.Evacuation = l.planEvacuation(d)
 		}
 		out.Datacenters = append(out.Datacenters, m)
 	}

@@ -18,7 +18,7 @@ export const useMoves = () =>
 
 export const moveLink = (move?: Move) => `/environments/${move?.environment}/moves/${move?.id}`;
 
-export const moveSubject = (move: Move) => move.node ?? move.environment;
+export const moveSubject = (move: Move) => move.resource ?? move.node ?? move.environment;
 
 const runs = (move: Move) => move.state === "running" || move.state === "cancelling";
 

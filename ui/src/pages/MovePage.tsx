@@ -12,11 +12,11 @@ export default function MovePage({ environment, id }: { environment: string; id:
     <Loaded query={query}>
       {({ move = {} }) => (
         <Page
-          title={`${label(move.kind)} of ${move.node ?? environment}`}
+          title={`${label(move.kind)} of ${move.resource ?? move.node ?? environment}`}
           badges={<Status of={move.state} />}
           actions={
             move.kind === "drain" ? (
-              move.state === "incomplete" && <Drain environment={environment} node={move.node} />
+              move.state === "incomplete" && !move.resource && <Drain environment={environment} node={move.node} />
             ) : (
               <>
                 {move.state === "incomplete" && (
@@ -33,7 +33,7 @@ export default function MovePage({ environment, id }: { environment: string; id:
             )
           }
         >
-          {move.kind === "drain" && (
+          {move.kind === "drain" && !move.resource && (
             <DrainMaintenance environment={environment} node={move.node} incomplete={move.state === "incomplete"} />
           )}
           <Text>

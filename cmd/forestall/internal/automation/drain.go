@@ -6,9 +6,8 @@ import (
 	"crypto/rand"
 	"fmt"
 	"io"
+	"strings"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/forestall/forestall/api/client"
@@ -20,8 +19,9 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/render"
 )
 
-// drainFeatureVersion is the cluster feature version from which the servers carry out a drain.
-const drainFeatureVersion = 6
+// resourceDrainsSince is the feature version of the first servers that know the drain of a resource.
+// Earlier ones would drain its whole environment.
+const resourceDrainsSince = 7
 
 // serverDrain is a drain that the servers have planned.
 type serverDrain struct {
@@ -32,32 +32,44 @@ type serverDrain struct {
 	plan    *forestallpb.EnvironmentMove
 }
 
-// planServerDrain makes a dry run of the drain for a maintenance. It returns nil if the servers
-// cannot drain that scope.
-func planServerDrain(ctx context.Context, env *cli.Env, c *client.Client, hold *forestallpb.SetHoldRequest) (d *serverDrain, err error) {
-	if hold.GetScope() != "node" && hold.GetScope() != "environment" {
-		return nil, nil
-	}
-	err = env.WithTimeout(ctx, func(ctx context.Context) error {
-		if cluster, err := c.GetStatus(ctx, &forestallpb.GetStatusRequest{}); err != nil || cluster.GetRules() < drainFeatureVersion {
+// planDrain makes a dry run of the drain for a maintenance.
+func planDrain(ctx context.Context, env *cli.Env, c *client.Client, hold *forestallpb.SetHoldRequest) (*serverDrain, error) {
+	d := &serverDrain{env: env, c: c, hold: hold}
+	d.request = &forestallpb.StartEnvironmentMoveRequest{Kind: "drain", Lasts: hold.GetLasts(), Reason: hold.GetReason(), ValidateOnly: true}
+	return d, env.WithTimeout(ctx, func(ctx context.Context) error {
+		if err := d.locate(ctx); err != nil {
 			return err
 		}
-		r := &forestallpb.StartEnvironmentMoveRequest{Kind: "drain", Environment: hold.GetName(), Lasts: hold.GetLasts(), Reason: hold.GetReason(), ValidateOnly: true}
-		if hold.GetScope() == "node" {
-			node, err := c.GetNode(ctx, &forestallpb.GetNodeRequest{Id: hold.GetName()})
-			if err != nil {
-				return err
-			}
-			r.Node, r.Environment = hold.GetName(), node.GetNode().GetEnvironment()
-		}
-		response, err := c.Moves().StartEnvironmentMove(ctx, r)
-		if status.Code(err) == codes.Unimplemented {
-			return nil
-		}
-		d = &serverDrain{env, c, hold, r, response.GetMove()}
+		response, err := c.Moves().StartEnvironmentMove(ctx, d.request)
+		d.plan = response.GetMove()
 		return err
 	})
-	return d, err
+}
+
+// locate fills in what the request drains.
+func (d *serverDrain) locate(ctx context.Context) error {
+	switch r, scope, name := d.request, d.hold.GetScope(), d.hold.GetName(); scope {
+	case "environment":
+		r.Environment = name
+		return nil
+	case "node":
+		node, err := d.c.GetNode(ctx, &forestallpb.GetNodeRequest{Id: name})
+		r.Node, r.Environment = name, node.GetNode().GetEnvironment()
+		return err
+	case "resource":
+		cluster, err := d.c.GetStatus(ctx, &forestallpb.GetStatusRequest{})
+		if err != nil {
+			return err
+		}
+		if cluster.GetRulesKnown() < resourceDrainsSince {
+			return cli.WithHint(cli.Refusal("the servers' release cannot drain a resource"), "upgrade the servers, or use the CLI of their release")
+		}
+		resource, err := d.c.GetResource(ctx, &forestallpb.GetResourceRequest{Id: name})
+		r.Resource, r.Environment = name, resource.GetResource().GetEnvironment()
+		return err
+	default:
+		return cli.Usagef("--drain does not apply to %s; use it with environment, node or resource", strings.TrimSpace("the "+scope+" "+name))
+	}
 }
 
 // run shows the plan, starts the drain and waits for it. question, if set, must be confirmed even

@@ -79,22 +79,12 @@ func enableCommand(env *cli.Env, parent, verb, mode string, disruptive bool) *co
 		if duration != 0 {
 			r.Lasts = durationpb.New(duration)
 		}
-		var moves []*forestallpb.StartOperationRequest
 		if drain {
-			if d, err := planServerDrain(cmd.Context(), env, c, r); err != nil {
-				return err
-			} else if d != nil {
-				return d.run(cmd.Context(), question)
-			}
-			if moves, err = planDrain(cmd.Context(), env, c, kind, name, reason); err != nil {
+			d, err := planDrain(cmd.Context(), env, c, r)
+			if err != nil {
 				return err
 			}
-			for _, m := range moves {
-				fmt.Fprintf(env.Err, "%s group %s from %s to %s\n", map[bool]string{true: "would move", false: "moves"}[dry], m.GetGroup(), m.GetSource(), m.GetDestination()+format.If(m.GetDestination() == "", "another node by live migration"))
-			}
-			if len(moves) > 0 {
-				question = cmp.Or(question, fmt.Sprintf("move %s away from %s", format.Count(len(moves), "group"), strings.TrimSpace(kind+" "+name)))
-			}
+			return d.run(cmd.Context(), question)
 		}
 		if question != "" && !dry {
 			if err := env.Confirm(question); err != nil {
@@ -107,7 +97,7 @@ func enableCommand(env *cli.Env, parent, verb, mode string, disruptive bool) *co
 		if mode != string(forestall.Maintenance) {
 			reportManualOperations(cmd.Context(), env, c, kind, name)
 		}
-		return runMoves(cmd.Context(), env, c, moves, "maintenance is enabled; forestall maintenance on "+strings.Join(args, " ")+" --drain moves the remaining groups")
+		return nil
 	}
 	return c
 }

@@ -134,6 +134,9 @@ func AwaitMove(ctx context.Context, env *cli.Env, c *client.Client, m *forestall
 }
 
 func scopeOf(m *forestallpb.EnvironmentMove) string {
+	if m.GetResource() != "" {
+		return "resource " + m.GetResource()
+	}
 	if m.GetNode() != "" {
 		return "node " + m.GetNode()
 	}
@@ -180,7 +183,7 @@ func DrawMove(w io.Writer, m *forestallpb.EnvironmentMove) {
 	if m.GetEndedAt() != nil {
 		took = format.Duration(m.GetEndedAt().AsTime().Sub(m.GetStartedAt().AsTime()).Round(100 * time.Millisecond))
 	}
-	format.Facts(w, m.GetKind(), cmp.Or(m.GetNode(), m.GetEnvironment())+format.If(m.GetTo() != "", " to "+m.GetTo()), "id", m.GetId(), "state", m.GetState()+format.If(plan, " (dry run: nothing was started)"),
+	format.Facts(w, m.GetKind(), cmp.Or(m.GetResource(), m.GetNode(), m.GetEnvironment())+format.If(m.GetTo() != "", " to "+m.GetTo()), "id", m.GetId(), "state", m.GetState()+format.If(plan, " (dry run: nothing was started)"),
 		"requested", format.If(!plan, fmt.Sprintf("%s by %s: %s", format.Timestamp(m.GetStartedAt()), m.GetRequestedBy(), m.GetReason())), "took", took, "groups", moveCounts(m),
 		"evacuated", format.If(m.GetEvacuated(), "yes, until forestall environment failback "+m.GetEnvironment()), "warnings", strings.Join(m.GetWarnings(), "; "))
 	if len(m.GetGroups()) == 0 {
@@ -248,7 +251,7 @@ func movesCommand(env *cli.Env) *cobra.Command {
 func drawMoves(w io.Writer, moves []*forestallpb.EnvironmentMove) {
 	var rows [][]string
 	for _, m := range moves {
-		rows = append(rows, []string{m.GetEnvironment(), m.GetId(), m.GetKind() + format.If(m.GetNode() != "", " of "+m.GetNode()), m.GetState(), format.YesNo(m.GetEvacuated()), format.Timestamp(m.GetStartedAt()), m.GetRequestedBy(), m.GetReason()})
+		rows = append(rows, []string{m.GetEnvironment(), m.GetId(), m.GetKind() + format.If(m.GetNode() != "", " of "+cmp.Or(m.GetResource(), m.GetNode())), m.GetState(), format.YesNo(m.GetEvacuated()), format.Timestamp(m.GetStartedAt()), m.GetRequestedBy(), m.GetReason()})
 	}
 	format.Table(w, "ENVIRONMENT ID KIND STATE EVACUATED STARTED BY REASON", rows)
 }

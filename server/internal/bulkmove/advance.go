@@ -24,52 +24,6 @@ const (
 	maxBatch  = 128 // groups per command
 )
 
-// jobOf returns the job of a failover, failback or drain.
-func jobOf(in Input, m fsm.Move) Job {
-	job := Job{By: m.RequestedBy, Reason: reasonPrefix(m) + m.Reason, Failover: true, AcceptDataLoss: m.AcceptDataLoss, PoweredOff: m.PoweredOff}
-	job.Tried = func(op forestall.Operation) bool { return owns(m, op) && op.Sequence > m.Sequence }
-	if m.Kind == fsm.MoveDrain {
-		job.Scope, job.Drain, job.Failover = in.drainScope(m), true, false
-		return job
-	}
-	if m.Kind == forestall.Failback {
-		job.Scope = Scope{
-			Planned: forestall.Failback, Destination: "in " + string(m.Environment),
-			Admits: func(e forestall.EnvironmentID, _ forestall.NodeID) bool { return e == m.Environment },
-			Leaves: func(spec forestall.GroupSpec, r forestall.Resource) bool {
-				listed, ok := spec.Member(r) // a listed active member never needs a failback
-				return spec.Home == m.Environment && r.Environment != m.Environment && (!ok || listed.Standby)
-			},
-		}
-		return job
-	}
-	job.Scope = Scope{
-		Planned: forestall.Switchover, Destination: "outside " + string(m.Environment),
-		Leaves: func(_ forestall.GroupSpec, r forestall.Resource) bool { return r.Environment == m.Environment },
-		Admits: func(e forestall.EnvironmentID, _ forestall.NodeID) bool {
-			return e != m.Environment && (e == m.To || m.To == "" && !Closed(in.State, e))
-		},
-	}
-	if m.To != "" {
-		job.Destination = "in " + string(m.To)
-	}
-	return job
-}
-
-// Closed reports whether an operator has emptied e or its datacenter.
-func Closed(s fsm.State, e forestall.EnvironmentID) bool {
-	d := s.Federation().Datacenter(s.DatacenterOf(e))
-	return s.Evacuated(e) || d != nil && d.Evacuation != nil
-}
-
-func reasonPrefix(m fsm.Move) string {
-	return fmt.Sprintf("%s (%s): ", m.Title(), m.ID)
-}
-
-func owns(m fsm.Move, op forestall.Operation) bool {
-	return strings.HasPrefix(op.Reason, reasonPrefix(m))
-}
-
 // Survey returns the current record of each group of a running move, and the steps of those
 // that have not moved yet.
 func Survey(in Input, m fsm.Move) (records []fsm.GroupMove, steps []Step) {
@@ -86,7 +40,7 @@ func Survey(in Input, m fsm.Move) (records []fsm.GroupMove, steps []Step) {
 			open = append(open, rec.Group)
 		}
 	}
-	steps = Plan(in, jobOf(in, m), open)
+	steps = Plan(in, JobOf(in, m), open)
 	for n, step := range steps {
 		i, known := at[step.Group]
 		if !known {
@@ -98,6 +52,9 @@ func Survey(in Input, m fsm.Move) (records []fsm.GroupMove, steps []Step) {
 			steps[n] = step
 		}
 		rec.State, rec.From, rec.To, rec.Detail = step.State, cmp.Or(rec.From, step.From), step.To, truncate(step.Detail)
+		if step.State == Blocked {
+			rec.Detail = truncate(step.Describe())
+		}
 		switch {
 		case step.State == Moved && rec.Method == forestall.PreProvision:
 			rec.DataLoss = cmp.Or(rec.DataLoss, LossNone)
@@ -121,37 +78,21 @@ func truncate(detail string) string {
 // Advance returns the requests that take a move one step further. They are independent of each
 // other, and must be proposed in order.
 func Advance(in Input, m fsm.Move) []fsm.Request {
-	guard := fsm.UpdateMove{ID: m.ID, Sequence: m.Sequence, State: m.State}
-	if m.Kind == fsm.MoveDrain && m.State == fsm.MoveRunning && !in.inMaintenance(m.Scope()) {
-		cancel := fsm.CancelMove{Environment: m.Environment, Drain: m.ID, Reason: "its maintenance has ended"}
-		return []fsm.Request{{Actor: fsm.ActorLeader, Commands: []fsm.Command{guard, cancel}}}
+	if c := in.followCause(m); c != nil {
+		return []fsm.Request{request(m, fsm.ActorLeader, c)}
 	}
 	records, steps := Survey(in, m)
-	last := guard
+	last := unchanged(m)
 	var operations []fsm.Request
 	if m.State == fsm.MoveCancelling {
 		operations, last.End = windDown(in, m, records)
 	} else {
-		for _, step := range steps {
-			if step.Commands != nil {
-				operations = append(operations, fsm.Request{Actor: m.RequestedBy, Commands: append([]fsm.Command{guard}, step.Commands...)})
-			}
-		}
-		last.End = outcome(in, m, records, steps)
+		operations, last.End = startable(in, m, steps), outcome(in, m, records, steps)
 	}
-	var changed []fsm.GroupMove
-	for i, rec := range records {
-		if i >= len(m.Groups) || differs(m.Groups[i], rec) || last.End != "" && m.Groups[i].Detail != rec.Detail {
-			changed = append(changed, rec)
-		}
+	if !stored(m) {
+		return operations
 	}
-	var requests []fsm.Request
-	for batch := range slices.Chunk(changed, maxBatch) {
-		update := guard
-		update.Groups = batch
-		requests = append(requests, fsm.Request{Actor: fsm.ActorLeader, Commands: []fsm.Command{update}})
-	}
-	requests = append(requests, operations...)
+	requests := append(recordProgress(m, records, last.End != ""), operations...)
 	for _, n := range m.PoweredOff {
 		if in.View.Nodes[n].Connected {
 			last.PoweredOn = append(last.PoweredOn, n)
@@ -166,21 +107,77 @@ func Advance(in Input, m fsm.Move) []fsm.Request {
 	return requests
 }
 
-// differs reports whether a group's move record has changed enough to be stored again. It
-// ignores an operation's current step, and the durations and counts in the detail text.
-func differs(stored, current fsm.GroupMove) bool {
-	for _, rec := range []*fsm.GroupMove{&stored, &current} {
-		if rec.State == Moving || rec.State == Pending {
-			rec.Detail, _, _ = strings.Cut(rec.Detail, ", step ")
+// followCause returns the command that keeps a drain in line with its maintenance, or an evacuation
+// with its request. It returns nil if there is nothing to do.
+func (in Input) followCause(m fsm.Move) fsm.Command {
+	switch {
+	case m.Kind == fsm.MoveEvacuation:
+		return in.followEvacuation(m)
+	case m.Kind == fsm.MoveDrain && m.State == fsm.MoveRunning && !in.maintained(m):
+		return fsm.CancelMove{Environment: m.Environment, Drain: m.ID, Reason: "its maintenance has ended"}
+	}
+	return nil
+}
+
+// unchanged returns the command that fails if another request has changed m.
+func unchanged(m fsm.Move) fsm.UpdateMove {
+	return fsm.UpdateMove{ID: m.ID, Sequence: m.Sequence, State: m.State}
+}
+
+// request returns a request that takes effect only if m is unchanged.
+func request(m fsm.Move, actor string, commands ...fsm.Command) fsm.Request {
+	if stored(m) {
+		commands = append([]fsm.Command{unchanged(m)}, commands...)
+	}
+	return fsm.Request{Actor: actor, Commands: commands}
+}
+
+// startable returns the requests that start the next operations of m. An evacuation moves one group
+// at a time, because all of them share the WAN.
+func startable(in Input, m fsm.Move, steps []Step) (requests []fsm.Request) {
+	for _, step := range steps {
+		if m.Kind == fsm.MoveEvacuation && (requests != nil || hasRunningOperation(in.State, m.MoveRequest)) {
+			break
 		}
+		if step.Commands != nil {
+			requests = append(requests, request(m, cmp.Or(step.Operation.RequestedBy, m.RequestedBy), step.Commands...))
+		}
+	}
+	return requests
+}
+
+// recordProgress returns the requests that store the records which have changed. If the move ends,
+// that includes every change of their details.
+func recordProgress(m fsm.Move, records []fsm.GroupMove, ends bool) (requests []fsm.Request) {
+	var changed []fsm.GroupMove
+	for i, rec := range records {
+		if i >= len(m.Groups) || differs(m.Groups[i], rec) || ends && m.Groups[i].Detail != rec.Detail {
+			changed = append(changed, rec)
+		}
+	}
+	for batch := range slices.Chunk(changed, maxBatch) {
+		update := unchanged(m)
+		update.Groups = batch
+		requests = append(requests, fsm.Request{Actor: fsm.ActorLeader, Commands: []fsm.Command{update}})
+	}
+	return requests
+}
+
+// differs reports whether a group's move record has changed enough to be stored again. It
+// ignores the durations and counts in the detail text.
+func differs(last, current fsm.GroupMove) bool {
+	for _, rec := range []*fsm.GroupMove{&last, &current} {
 		rec.Detail = strings.Join(strings.FieldsFunc(rec.Detail, func(r rune) bool { return !unicode.IsLetter(r) }), "")
 		rec.DownSince = rec.DownSince.UTC().Round(0)
 	}
-	return !reflect.DeepEqual(stored, current)
+	return !reflect.DeepEqual(last, current)
 }
 
 // outcome returns the final state of a running move, or "" if it continues.
 func outcome(in Input, m fsm.Move, records []fsm.GroupMove, steps []Step) fsm.MoveState {
+	if m.Kind == fsm.MoveEvacuation { // it also moves the groups that arrive or are unblocked later
+		return ""
+	}
 	wait := time.Duration(0)
 	for _, step := range steps {
 		switch {
@@ -214,7 +211,7 @@ func windDown(in Input, m fsm.Move, records []fsm.GroupMove) (requests []fsm.Req
 		g, _ := in.State.Group(rec.Group)
 		op, running := in.State.Operation(g.Operation)
 		switch {
-		case running && owns(m, op):
+		case running && in.State.StartedBy(m.MoveRequest, op):
 			end = ""
 			undo := fsm.AdvanceOperation{ID: op.ID, From: op.Step, To: "undo", Message: "the " + m.Title() + " was cancelled", Undo: true}
 			if _, err := in.try(fsm.ActorLeader, undo); err == nil && op.Kind != forestall.Failover {
