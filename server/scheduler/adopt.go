@@ -11,7 +11,7 @@ import (
 // running a replica. No approval is needed, because the operator applied that spec. The list
 // describes the original topology, so it is ignored once the primary is on another node.
 func (k *situation) adoptReplica(p proposal) proposal {
-	can := k.in.Spec.Capabilities()
+	can := k.can
 	if can.Adopt == nil || k.source.Node != can.Adopt.Node {
 		return p
 	}

@@ -14,7 +14,7 @@ import (
 // host.
 const guardHostReady = "host-ready"
 
-// Sizing is the planner's input from the optimiser and the load measurements.
+// Sizing is the planner's input from the optimizer and the load measurements.
 type Sizing struct {
 	Target fsm.StandbyTarget `json:"target,omitzero"`
 	Reason string            `json:"reason,omitempty"`
@@ -44,9 +44,8 @@ type Demand struct {
 
 // Demand returns the hosts that the planner is waiting for on behalf of g.
 func (s Survey) Demand(g forestall.Group) (Demand, bool) {
-	k := newSituation(s.c.snapshot(g))
-	k.choose()
-	return k.demand, k.demand.Slots > 0
+	demand := newSituation(s.c.snapshot(g)).choose().demand
+	return demand, demand.Slots > 0
 }
 
 // Throughput returns the request rate that one standby of a rule can serve on a host size,
@@ -106,7 +105,7 @@ func (c *fleetTotals) addSupply(p *EnvironmentInfo) {
 }
 
 // applySizing rewrites the snapshot's standby rules so that they keep the standbys that the
-// cost optimiser chose. Rules for the chosen environment come first, and the others remain as
+// cost optimizer chose. Rules for the chosen environment come first, and the others remain as
 // fallbacks.
 func (c *fleetTotals) applySizing(in *Snapshot) {
 	u, ok := c.state.Usage(in.Spec.ID)
@@ -140,7 +139,7 @@ func (c *fleetTotals) applySizing(in *Snapshot) {
 	}
 }
 
-// misfits returns the standbys whose tier or size differs from the optimiser's target.
+// misfits returns the standbys whose tier or size differs from the optimizer's target.
 func (k *situation) misfits() (out []*Member) {
 	if k.in.Sizing == nil || k.in.Sizing.Target.Count == 0 || !k.in.Spec.Optimized() {
 		return nil
@@ -275,32 +274,6 @@ func (k *situation) environmentSpend(p *placement) []forestall.Guard {
 	}
 	total := e.Supply.Hourly + p.hourly
 	return []forestall.Guard{guard("spend", total <= e.SpendLimit, fmt.Sprintf("%s per hour in %s", total, e.ID), e.SpendLimit.String(), "raise the spend_limit of environment "+string(e.ID))}
-}
-
-// lacksOnlyHost reports whether an automatic placement is blocked only by a missing host, and
-// possibly by the need for an operator's approval.
-func (k *situation) lacksOnlyHost(vetoes []forestall.Guard, a forestall.Autonomy) bool {
-	return k.in.Asked == nil && len(vetoes) > 0 && vetoes[0].Name == guardHostReady &&
-		(len(vetoes) == 1 || len(vetoes) == 2 && a == forestall.Recommend)
-}
-
-// requestHost turns decision d into a request for a new host. A host costs money, so it is
-// only recommended unless the autonomy is auto.
-func (k *situation) requestHost(d *forestall.Decision, p proposal, what string) {
-	d.Operation = ""
-	if d.Autonomy != forestall.Auto {
-		d.Class = "recommend-" + string(p.kind)
-		d.Reason = fmt.Sprintf("recommendation: run forestall host create %s --size %s, then %s: %s", p.place.env, p.place.size, what, p.why)
-		return
-	}
-	d.Reason = fmt.Sprintf("waiting for a host of size %s to %s: %s", p.place.size, what, p.why)
-	failed := 0
-	for _, m := range k.active {
-		if m.Health == forestall.HealthFailed {
-			failed++
-		}
-	}
-	k.demand = Demand{p.place.env, p.place.size, max(1, failed, k.floor()-k.standbyCount()), fmt.Sprintf("for group %s: %s", k.in.Spec.ID, p.why)}
 }
 
 // tooSlow returns a failing guard if m cannot serve its share of the minimum request rate.

@@ -2,12 +2,10 @@ package scheduler
 
 import (
 	"bytes"
-	"cmp"
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
 	"iter"
-	"slices"
 	"strings"
 	"time"
 
@@ -28,13 +26,18 @@ func Decide(in Snapshot) forestall.Decision { return draft(in).Sealed() }
 // most decisions repeat the previous one and are not stored.
 type Draft struct {
 	forestall.Decision
-	in Snapshot
+	in      Snapshot
+	avoided forestall.NodeID // a risky node that its reason names
 }
 
 func draft(in Snapshot) Draft {
-	d := newSituation(in).choose()
+	v := newSituation(in).choose()
+	d := Draft{Decision: v.Decision, in: in}
 	d.Group, d.At, d.Planner = in.Spec.ID, in.Now, Version
-	return Draft{d, in}
+	if p := v.proposal.place; p != nil {
+		d.avoided = p.avoided
+	}
+	return d
 }
 
 // Sealed returns the complete decision, including its ID and snapshot.
@@ -46,35 +49,6 @@ func (d Draft) Sealed() forestall.Decision {
 	sum := sha256.Sum256(snapshot)
 	d.ID, d.Snapshot = forestall.DecisionID(fmt.Sprintf("d%011x-%x", max(0, d.At.UnixMilli()), sum[:6])), snapshot
 	return d.Decision
-}
-
-// choose evaluates the policy rules in order and returns the decision. If a guard blocks a
-// rule that has yields set, later rules may still act. If none of them proposes an action, the
-// first blocked decision is returned.
-func (k *situation) choose() forestall.Decision {
-	if k.in.Asked != nil {
-		return k.evaluate(forestall.ClassManual, k.requestedVMMove(k.requestedProposal()))
-	}
-	if k.stoppedVM() {
-		return k.evaluate(ClassStopped, k.applyDesiredState())
-	}
-	var vetoed *forestall.Decision
-	for _, c := range slices.Insert(k.withCommands(k.rules()), 0, k.shutdownRules()...) {
-		if !c.when(k) {
-			continue
-		}
-		p := c.do(k)
-		d := k.evaluate(c.class, p)
-		switch {
-		case d.Operation != "" || !c.yields && (vetoed == nil || p.act):
-			return d
-		case !c.yields:
-			return *vetoed
-		case vetoed == nil:
-			vetoed = &d
-		}
-	}
-	panic("scheduler: no policy rule matched")
 }
 
 // proposal is the operation that a policy rule suggests, and the reason. If act is false, it
@@ -95,129 +69,14 @@ type proposal struct {
 	forGroup   forestall.GroupID // the related group that causes this operation, if any
 	signal     string            // selects a remedy command
 	why        string
+	// class replaces that of the rule. final stops a rule that yields from doing so.
+	class string
+	final bool
 }
 
-// evaluate turns a proposal into a decision, which has an operation only if all guards pass.
-func (k *situation) evaluate(class string, p proposal) forestall.Decision {
-	if p.place != nil && p.place.why != "" {
-		p.why += "; " + p.place.why
-	}
-	p.why += k.describeFollowers(p) + k.blockedCommits(p)
-	d := forestall.Decision{Operation: p.kind, Autonomy: k.autonomy(p), Predictive: p.predictive, ForGroup: p.forGroup, Class: class, Reason: p.why}
-	k.explainRemedy(&p, &d)
-	if p.source != nil {
-		d.Source = p.source.Resource.ID
-	}
-	if p.dest != nil {
-		d.Destination, d.Environment, d.Node, d.Tier = p.dest.Resource.ID, p.dest.Environment, p.dest.Node, p.dest.Tier
-	}
-	if p.place != nil {
-		d.Destination, d.Environment, d.Node, d.Tier = cmp.Or(p.place.id, k.in.Status.NextID), p.place.env, p.place.node, p.place.tier
-	}
-	if p.relocates() {
-		d.Destination = ""
-	}
-	if p.baseline != nil {
-		d.BaselineNode = p.baseline.node
-	}
-	d.Benefit, d.Cost = k.benefitAndCost(p)
-	var vetoes []forestall.Guard
-	checks := k.guardsFor(p)
-	d.Guards = make([]forestall.Guard, 0, len(checks))
-	for _, run := range checks {
-		g := run(k, p)
-		if !g.OK && (k.in.Asked == nil || !overridable(g.Name)) {
-			vetoes = append(vetoes, g)
-		}
-		d.Guards = append(d.Guards, g)
-	}
-	switch {
-	case k.in.Asked == nil:
-	case len(vetoes) == 0:
-		p.why = k.markOverridden(p.why, d.Guards)
-	default: // another guard blocks the request; show that the overridable ones would not
-		for i, g := range d.Guards {
-			if !g.OK && overridable(g.Name) {
-				d.Guards[i].Lifts = "no action needed: a manual operation overrides this guard"
-			}
-		}
-	}
-	what := k.describe(p, d)
-	switch {
-	case !p.act:
-		d.Operation = ""
-	case len(vetoes) == 0 && d.Autonomy == forestall.Approve:
-		d.Reason = approvalNeeded + what + ": " + p.why
-	case len(vetoes) == 0:
-		d.Reason = what + ": " + p.why
-	case k.lacksOnlyHost(vetoes, d.Autonomy):
-		k.requestHost(&d, p, what)
-	case len(vetoes) == 1 && vetoes[0].Name == guardAutonomy && d.Autonomy == forestall.Recommend:
-		d.Operation, d.Class = "", "recommend-"+string(p.kind)
-		d.Reason = "recommendation: " + what + ": " + p.why
-	default:
-		d.Operation = ""
-		g := vetoes[0]
-		d.Reason = fmt.Sprintf("%s; cannot %s: blocked by guard %s: %s (required: %s); to unblock: %s", p.why, what, g.Name, g.Value, g.Limit, g.Lifts)
-		if n := len(vetoes) - 1; n > 0 {
-			d.Reason += fmt.Sprintf("; other blocking guards: %d", n)
-		}
-	}
-	return d
-}
-
-// describe returns a proposal as a verb phrase, such as "provision a standby". Resources and
-// nodes that have not been chosen get a generic name; the guards explain why.
-func (k *situation) describe(p proposal, d forestall.Decision) string {
-	if p.relocates() {
-		return describeMove(p)
-	}
-	dest := cmp.Or(string(d.Destination), "a standby")
-	switch p.kind {
-	case forestall.PreProvision:
-		if p.place == nil && p.dest == nil {
-			return "provision a standby"
-		}
-		if k.fixedMembers() {
-			return "adopt " + dest + " on " + cmp.Or(string(d.Node), "its node")
-		}
-		if p.dest != nil {
-			return fmt.Sprintf("rejoin %s as a standby of %s", d.Destination, d.Source)
-		}
-		where := fmt.Sprintf("in %s", d.Environment)
-		if d.Node != "" {
-			where = fmt.Sprintf("on %s %s", d.Node, where)
-		}
-		return fmt.Sprintf("provision %s (%s) %s", d.Destination, d.Tier, where)
-	case forestall.StopVM, forestall.StartVM:
-		return fmt.Sprintf("%s %s", p.kind, d.Source)
-	case forestall.Restart:
-		if p.reset {
-			return "reset " + string(d.Source)
-		}
-		if p.resume {
-			return "resume " + string(d.Source)
-		}
-		return fmt.Sprintf("restart %s in place", cmp.Or(string(d.Source), "the active instance"))
-	case forestall.RollingRestart:
-		if k.in.Asked == nil {
-			return "drain and remove " + string(d.Source)
-		}
-		return "restart " + cmp.Or(string(d.Source), "every resource, one at a time")
-	case forestall.Deprovision:
-		return "remove " + dest
-	case forestall.RestoreBackup:
-		return "restore a backup on " + cmp.Or(string(d.Source), "the primary")
-	case forestall.Remedy:
-		return fmt.Sprintf("run the command for %s on %s", cmp.Or(p.signal, "a signal"), cmp.Or(string(d.Source), "a resource"))
-	case forestall.Drill:
-		return "run a drill on " + dest
-	}
-	verb := strings.NewReplacer("over", " over", "back", " back", "out", " out").Replace(string(p.kind)) // such as "fail over"
-	if d.Source == "" {
-		return fmt.Sprintf("%s to %s", verb, dest)
-	}
-	return fmt.Sprintf("%s from %s to %s", verb, d.Source, dest)
+// forOwnRisk reports whether p is meant to remove the risk that the source's score shows.
+func (p proposal) forOwnRisk() bool {
+	return p.predictive && p.forGroup == "" && !p.elective && p.kind != forestall.Failback
 }
 
 // Rerun repeats a decision from the snapshot stored in d and reports whether the

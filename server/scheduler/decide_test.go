@@ -147,7 +147,6 @@ func TestEachGuardBlocksIndependently(t *testing.T) {
 		return func(in *Snapshot) { in.Budgets.PredictiveIn[env] = 1 }
 	}
 	fleet := func(in *Snapshot) { in.Budgets.Predictive = 1 }
-	reactive := func(in *Snapshot) { in.Budgets.Reactive, in.Status.LegacyRecovery = 5, true }
 	const move, provision, failover, restart, remove, failback, drill = forestall.Switchover, forestall.PreProvision, forestall.Failover, forestall.Restart, forestall.Deprovision, forestall.Failback, forestall.Drill
 	for _, c := range []struct {
 		kind   forestall.OperationKind
@@ -253,11 +252,9 @@ func TestEachGuardBlocksIndependently(t *testing.T) {
 		}},
 		{failover, "retry", failed(failover)},
 		{failover, "hold", held(forestall.ScopeResource, "shop-1")},
-		{failover, "budget-reactive", reactive},
 		{failover, "writer-policy", single},
 		{failover, "destination-ready", func(in *Snapshot) { dest(in).Seen.Ready = false }},
 		{failover, "destination-capacity", func(in *Snapshot) { in.Places[1].Nodes[0].Alive = false }},
-		{failover, "destination-hold-down", func(in *Snapshot) { dest(in).HoldDownUntil, in.Status.Legacy = noon.Add(time.Second), true }},
 		{failover, "autonomy", observe},
 
 		{restart, "retry", refused(restart)},
@@ -383,10 +380,10 @@ func TestPolicyRuleOrder(t *testing.T) {
 		{"failed-restart", "failed-move", []func(*Snapshot){killed, proposed}},
 		{"failed-restart", "failed-no-standby", []func(*Snapshot){killed, withoutStandby}},
 		{"failed-move", "failed-no-standby", []func(*Snapshot){killed, func(in *Snapshot) { in.Members[0].Restarts = 9 }}},
-		{"failed-irreplaceable", "failed-no-standby", []func(*Snapshot){killed, withoutStandby, single, func(in *Snapshot) { in.Members[0].Restarts = 9 }}},
+		{"failed-restart", "failed-no-standby", []func(*Snapshot){killed, withoutStandby, single, func(in *Snapshot) { in.Members[0].Restarts = 9 }}},
 		{"failed-move", "stale", []func(*Snapshot){killed, old, func(in *Snapshot) { in.Members[0].Restarts = 9 }}},
 		{"failed-no-standby", "floor", []func(*Snapshot){killed, withoutStandby, always, func(in *Snapshot) { in.Members[0].Restarts = 9 }}},
-		{"failed-again", "failed-move", []func(*Snapshot){killed, single, func(in *Snapshot) { in.Members[0].Restarts = 9 }}},
+		{"failed-restart", "failed-move", []func(*Snapshot){killed, single, func(in *Snapshot) { in.Members[0].Restarts = 9 }}},
 		{"failed-move", "standby-failed", []func(*Snapshot){killed, broken, func(in *Snapshot) { in.Members[0].Restarts = 9 }}},
 		{"failed-restart", "follow", []func(*Snapshot){killed, unitMoves}},
 		{"follow", "floor", []func(*Snapshot){unitMoves, always, quiet, withoutStandby}},
@@ -446,8 +443,8 @@ func TestPolicyRuleOrder(t *testing.T) {
 		}
 		k := newSituation(in)
 		holds := map[string]bool{}
-		for _, r := range policy() {
-			holds[r.class] = r.when(k)
+		for _, r := range policy {
+			holds[r.class] = holds[r.class] || r.covers&services != 0 && r.when(k)
 		}
 		if !holds[c.winner] || !holds[c.loser] {
 			t.Errorf("%s before %s: the rules do not both match (%t, %t)", c.winner, c.loser, holds[c.winner], holds[c.loser])

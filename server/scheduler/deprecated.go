@@ -54,3 +54,17 @@ func StartAsked(d forestall.Decision, a Request, id forestall.OperationID, s fsm
 
 // Deprecated: Use [RelatedGroup].
 type Kin = RelatedGroup
+
+// WouldCure returns the "remedy" guard as it would be for a standby or move of a resource, if
+// a long-term forecast for series called for one now. The forecast ends after left.
+//
+// Deprecated: Use [Survey.Respond], which applies all guards.
+func WouldCure(s fsm.State, v View, g forestall.Group, id forestall.ResourceID, series string, left time.Duration, now time.Time) forestall.Guard {
+	r := NewSurvey(s, v, now).Respond(g, Forecast{Resource: id, Series: series, Cause: forestall.CauseHost, Until: now.Add(left)})
+	for _, g := range r.Blocked.Guards {
+		if g.Name == guardRemedy {
+			return g
+		}
+	}
+	return guard(guardRemedy, true, "no objection", "", "")
+}

@@ -13,7 +13,7 @@ import (
 // commitsBlocked reports whether the primary has fewer standbys than synchronous commits
 // require. A new group requires only as many synchronous standbys as it has had so far.
 func (k *situation) commitsBlocked() bool {
-	sync, status := k.in.Spec.Capabilities().Sync, k.in.Status
+	sync, status := k.can.Sync, k.in.Status
 	needed := status.Held.K
 	if needed == 0 && !status.MovedAt.IsZero() {
 		needed = sync.Standbys
@@ -24,8 +24,7 @@ func (k *situation) commitsBlocked() bool {
 // remote returns the active instances and standbys outside the source's failure domain,
 // including those that are being provisioned or are expected to recover.
 func (k *situation) remote() []*Member {
-	returning := slices.DeleteFunc(slices.Concat(k.unready, k.failedStandbys), func(m *Member) bool { return !k.recovering(m) })
-	return slices.DeleteFunc(slices.Concat(k.active, k.standby, k.provisioning, returning), func(m *Member) bool { return k.inSourceDomain(m.Environment) })
+	return slices.DeleteFunc(slices.Concat(k.active, k.standby, k.provisioning, k.returning()), func(m *Member) bool { return k.inSourceDomain(m.Environment) })
 }
 
 // permanentRules returns the rules that keep standbys whatever the score.

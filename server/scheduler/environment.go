@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/server/internal/facts"
 )
 
 // GuardEnvironmentApproval is the guard that holds back the failovers out of a lost environment.
@@ -21,26 +22,16 @@ const (
 	returnGrace = time.Minute
 )
 
-// environmentGuards returns the guards that enforce environment-wide settings on an automatic
-// move: failover: approve at the source, and evacuation of the destination.
-func (k *situation) environmentGuards(p proposal) []check {
-	from, to := k.environment(envOf(p.source)), k.environment(target(p))
-	switch {
-	case k.in.Asked != nil:
-	case p.kind == forestall.Failover && from != nil && from.Failover == forestall.Approve:
-		return []check{environmentApproved}
-	case isPlannedMove(p.kind) && to != nil && to.Evacuated && to != from:
-		return []check{inService}
-	}
-	return nil
-}
-
 // isPlannedMove reports whether kind moves a source that is still working.
 func isPlannedMove(kind forestall.OperationKind) bool {
 	return slices.Contains([]forestall.OperationKind{forestall.Switchover, forestall.Failback, forestall.Migrate}, kind)
 }
 
-func inService(_ *situation, p proposal) forestall.Guard {
+// inService blocks an automatic planned move into an evacuated environment.
+func inService(k *situation, p proposal) forestall.Guard {
+	if to := k.environment(target(p)); k.in.Asked != nil || !isPlannedMove(p.kind) || to == nil || !to.Evacuated || to.ID == envOf(p.source) {
+		return forestall.Guard{}
+	}
 	return guard("environment-evacuated", false, fmt.Sprintf("an operator has failed over %s", target(p)), "an environment in service",
 		fmt.Sprintf("run forestall environment failback %s, or forestall environment cancel %[1]s", target(p)))
 }
@@ -49,7 +40,10 @@ func inService(_ *situation, p proposal) forestall.Guard {
 // operator has failed over the environment, or if the environment is known to be still up.
 func environmentApproved(k *situation, p proposal) forestall.Guard {
 	const limit = "a host that still reports, or an operator's approval"
-	m, e := p.source, k.environment(p.source.Environment)
+	m, e := p.source, k.environment(envOf(p.source))
+	if k.in.Asked != nil || p.kind != forestall.Failover || e == nil || e.Failover != forestall.Approve {
+		return forestall.Guard{}
+	}
 	failed := m.HealthSince
 	if m.Seen != nil && !m.Seen.FailingSince.IsZero() && m.Seen.FailingSince.Before(failed) {
 		failed = m.Seen.FailingSince
@@ -58,7 +52,7 @@ func environmentApproved(k *situation, p proposal) forestall.Guard {
 	switch {
 	case e.Evacuated:
 		return guard(GuardEnvironmentApproval, true, fmt.Sprintf("an operator has failed over %s", e.ID), limit, "")
-	case k.exited(m) && k.node(m).Connected && !k.node(m).Late:
+	case k.exited(m) && k.reporting(m):
 		return guard(GuardEnvironmentApproval, true, fmt.Sprintf("the agent on %s reported the failure", m.Node), limit, "")
 	case e.Survivors == 0:
 		return guard(GuardEnvironmentApproval, false, fmt.Sprintf("all hosts of %s are lost or have only just returned, and it has failover: approve", e.ID), limit, approve)
@@ -68,7 +62,7 @@ func environmentApproved(k *situation, p proposal) forestall.Guard {
 }
 
 // noteEnvironment records in p whether the environment is evacuated and how many of its hosts
-// still report, for environmentGuards.
+// still report, for their guards.
 func (c *fleetTotals) noteEnvironment(p *EnvironmentInfo) {
 	p.Evacuated = c.state.Evacuated(p.ID)
 	if p.Failover != forestall.Approve {
@@ -76,34 +70,9 @@ func (c *fleetTotals) noteEnvironment(p *EnvironmentInfo) {
 	}
 	for _, n := range p.Nodes {
 		since := c.view.Nodes[n.ID].Since
-		returned := since.Sub(c.view.Since) > evidenceTTL && c.now.Sub(since) < returnGrace // all agents reconnect to a new leader
+		returned := since.Sub(c.view.Since) > facts.EvidenceTTL && c.now.Sub(since) < returnGrace // all agents reconnect to a new leader
 		if n.Connected && !n.Late && !returned {
 			p.Survivors++
 		}
-	}
-}
-
-// needsApprovalAfter returns the environment that l leaves without a connected host, if failing it
-// over needs an operator's approval. Otherwise it returns "".
-func needsApprovalAfter(in Snapshot, l loss) forestall.EnvironmentID {
-	for _, e := range in.Places {
-		lost := func(n NodeInfo) bool { return l.covers(e.ID, n.ID) }
-		if e.Failover == forestall.Approve && !e.Evacuated && slices.ContainsFunc(e.Nodes, lost) &&
-			!slices.ContainsFunc(e.Nodes, func(n NodeInfo) bool { return n.Connected && !lost(n) }) {
-			return e.ID
-		}
-	}
-	return ""
-}
-
-// awaitsApproval returns the protection status for an environment that needsApprovalAfter returned.
-func awaitsApproval(successor forestall.ResourceID, e forestall.EnvironmentID, l loss) forestall.Protection {
-	cause, remedy := "has no other host and has", fmt.Sprintf("add a host to %s, or set its failover to auto", e)
-	if l.env != "" {
-		cause, remedy = "has", fmt.Sprintf("set the failover of %s to auto", e)
-	}
-	return forestall.Protection{
-		State: forestall.ProtectedManually, Guard: GuardEnvironmentApproval, Remedy: remedy,
-		Reason: fmt.Sprintf("a failover to %s needs an operator, because %s %s failover: approve", successor, e, cause),
 	}
 }

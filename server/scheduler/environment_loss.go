@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/server/internal/facts"
 )
 
 // LossOutcome is what the loss of an environment does to a group. Lower values are worse.
@@ -71,14 +72,14 @@ func lossFrom(o LossOutcome, p forestall.Protection) GroupLoss {
 }
 
 func (s Survey) groupLoss(g forestall.Group, l loss) (r GroupLoss) {
-	k := newSituation(s.c.groupSnapshot(g))
+	k := newSituation(s.snapshot(g))
 	inside := func(m *Member) bool { return l.covers(m.Environment, m.Node) }
 	survivor := slices.IndexFunc(k.active, func(m *Member) bool { return !inside(m) && m.Health != forestall.HealthFailed })
 	switch {
 	case survivor >= 0:
 		r = s.lossBeside(k, g, k.active[survivor], l)
 	case slices.ContainsFunc(k.active, inside):
-		r = s.lossOfActive(k, g, l)
+		r = s.lossOfActive(k, l)
 	case k.followsExternal():
 		r = lossOfCopies(k, l)
 		r.Reason += "; the location of its external primary is unknown"
@@ -102,7 +103,7 @@ func lossOfCopies(k *situation, l loss) GroupLoss {
 	if lost == nil {
 		return GroupLoss{Outcome: LossUnaffected, Reason: fmt.Sprintf("the group has no active instance or ready standby in %s", l)}
 	}
-	return GroupLoss{Outcome: LossDegraded, Reason: "the group keeps serving, but loses " + names(lost)}
+	return GroupLoss{Outcome: LossDegraded, Reason: "the group keeps serving, but loses " + facts.Names(lost)}
 }
 
 // lossBeside returns the outcome for a group whose instance active survives l. A primary can still
@@ -115,7 +116,7 @@ func (s Survey) lossBeside(k *situation, g forestall.Group, active *Member, l lo
 			return GroupLoss{Outcome: LossDown, Reason: fmt.Sprintf("%s would stop when its lease expires (policy.on_control_loss), because %s", active.ID, noQuorum), Remedy: moveServers}
 		}
 	}
-	r, sync, left := lossOfCopies(k, l), k.in.Spec.Capabilities().Sync, 0
+	r, sync, left := lossOfCopies(k, l), k.can.Sync, 0
 	for _, m := range slices.Concat(k.standby, k.unpromotable) {
 		if !m.Standby.NoSync && !l.covers(m.Environment, m.Node) {
 			left++
@@ -128,45 +129,31 @@ func (s Survey) lossBeside(k *situation, g forestall.Group, active *Member, l lo
 	case sync.Degrades:
 		r.Reason += fmt.Sprintf("; commits first wait %s for a synchronous standby (sync_policy)", sync.DegradeAfter)
 	default:
-		return blockedByStrictSync(k, active.ID)
+		return lossFrom(LossDown, k.blockedBySync("commits on "+string(active.ID)))
 	}
 	return r
 }
 
-func blockedByStrictSync(k *situation, primary forestall.ResourceID) GroupLoss {
-	return GroupLoss{
-		Outcome: LossDown, Guard: "synchrony", Remedy: "add a standby, or set postgres.sync_policy: degrade_after 5s",
-		Reason: fmt.Sprintf("commits on %s would block until a standby is back or a new one has copied the data (sync: %d, sync_policy: strict)", primary, k.in.Spec.Capabilities().Sync.Standbys),
-	}
-}
-
 // lossOfActive returns the outcome for a group that loses all its working active instances.
-func (s Survey) lossOfActive(k *situation, g forestall.Group, l loss) GroupLoss {
+func (s Survey) lossOfActive(k *situation, l loss) GroupLoss {
 	if noQuorum, _ := s.quorumAfter(l); noQuorum != "" {
 		return GroupLoss{Outcome: LossDown, Reason: noQuorum, Remedy: moveServers}
 	}
-	after, missed := l.detect(k.in)
-	o := planLoss(k.in, func(*Member) loss { return l })
-	switch {
-	case o.State == forestall.Protected && s.awaitsConfirmation(g):
-		o.Protection = withoutLeaseProof(forestall.Decision{Autonomy: forestall.Auto})
-	case o.State == forestall.Unprotected && len(after.standby) == 0 && !g.Spec.Capabilities().HoldsData && !after.singleVM() && !after.fixedMembers():
-		o = s.replacementAfter(k, after, l, missed)
-	}
+	after, _ := l.detect(k.in)
+	o := afterLoss(k.in, l)
 	if o.State == forestall.Unprotected {
-		o = after.manualFailover(l, o)
+		o = after.byOperator(o)
 	}
 	p := s.verify(&k.in, o)
 	// Most services run takeover checks only on their standbys; see TakeoverTargets.
-	unchecked := o.target.Resource == "" && p.Guard == GuardNodeCheck && p.CheckedAt.IsZero()
+	unchecked := o.replaced && p.Guard == GuardNodeCheck && p.CheckedAt.IsZero()
 	if p.State == forestall.Unprotected && !unchecked {
 		return lossFrom(LossDown, p)
 	}
-
 	r := lossFrom(LossNeedsOperator, o.Protection)
 	r.Environment, r.Node = o.env, o.target.Node
 	if o.placed {
-		if at := s.displaced(l).placed[g.Spec.ID]; at != nil {
+		if at := s.displaced(l).placed[k.in.Spec.ID]; at != nil {
 			r.Environment, r.Node = at.env, at.node
 		}
 	}
@@ -179,8 +166,8 @@ func (s Survey) lossOfActive(k *situation, g forestall.Group, l loss) GroupLoss 
 	if unchecked {
 		r.Reason += "; the destination has run no takeover check"
 	}
-	if i := slices.IndexFunc(after.standby, func(m *Member) bool { return m.ID == o.target.Resource }); i >= 0 && g.Spec.Capabilities().HoldsData {
-		return after.withData(r, after.standby[i])
+	if m := after.member(o.target.Resource); m != nil && k.can.HoldsData {
+		return after.withData(r, m)
 	}
 	return r
 }
@@ -188,69 +175,33 @@ func (s Survey) lossOfActive(k *situation, g forestall.Group, l loss) GroupLoss 
 // withData adds to r what a failover to standby means for acknowledged and new writes.
 func (k *situation) withData(r GroupLoss, standby *Member) GroupLoss {
 	if !syncStandbysRemain(k, proposal{dest: standby}).OK {
-		return blockedByStrictSync(k, standby.ID)
+		return lossFrom(LossDown, k.blockedBySync("commits on "+string(standby.ID)))
 	}
-	in := k.in
-	in.Asked, r.DataLoss = &Request{Kind: forestall.Failover}, "none"
-	if kept := lossless(newSituation(in), proposal{dest: standby}); !kept.OK {
-		if r.DataLoss = "possible"; r.Guard != kept.Name {
-			r.Reason += "; " + kept.Value
+	r.DataLoss = "none"
+	if loss := k.lossIfPromoted(standby); loss.Kind != facts.LossNone {
+		if r.DataLoss = "possible"; r.Guard != guardWrites {
+			r.Reason += "; " + loss.Why
 		}
 	}
 	return r
 }
 
-// replacementAfter returns the outcome for a service that has no standby after l.
-// missed is the failure detector's objection, if any.
-func (s Survey) replacementAfter(before, after *situation, l loss, missed forestall.Protection) outcome {
-	at := s.displaced(l).placed[before.in.Spec.ID]
-	d := after.choose()
-	if at == nil && (d.Environment == l.env || d.Environment == "" || d.Node == "" && after.demand.Slots == 0) {
-		return outcome{Protection: unprotected("environment", fmt.Sprintf("the group has no standby outside %s, and no replacement could start elsewhere", l),
-			"add a standby rule for another environment that has free capacity")}
-	}
-	o := outcome{Protection: forestall.Protection{State: forestall.Protected}, lost: l, target: TakeoverTarget{Node: d.Node}, env: d.Environment, placed: true}
-	autonomy := d.Autonomy
-	if autonomy == forestall.Auto {
-		autonomy = after.autonomy(proposal{kind: forestall.Failover})
-	}
-	switch veto := d.Vetoed(); {
-	case missed.State != "":
-		o.Protection = missed
-		o.State = forestall.ProtectedManually
-	case veto != nil && veto.Name != guardAutonomy && after.demand.Slots == 0:
-		o.Protection = unprotected(veto.Name, fmt.Sprintf("a replacement would be blocked by guard %s: %s", veto.Name, veto.Value), veto.Lifts)
-		if overridable(veto.Name) {
-			o.State = forestall.ProtectedManually
-		}
-	case autonomy != forestall.Auto:
-		o.Protection = forestall.Protection{
-			State: forestall.ProtectedManually, Guard: guardAutonomy, Remedy: "set policy.autonomy: auto for automatic failover",
-			Reason: fmt.Sprintf("a replacement needs an operator, because autonomy is %s", autonomy),
-		}
-	case before.in.Spec.Leased() && after.powerFence(after.source) == "" &&
-		(after.source.Fenceable == "" || s.c.state.CheckStopsWithoutGrants(after.source.Resource, "") != nil):
-		o.Protection = forestall.Protection{
-			State: forestall.ProtectedManually, Remedy: "keep a standby in another environment, or configure power fencing",
-			Reason: fmt.Sprintf("a replacement needs an operator's confirmation that %s is powered off", after.source.Node),
-		}
-	case needsApprovalAfter(before.in, l) != "":
-		o.Protection = awaitsApproval("a replacement", l.env, l)
-	}
-	return o
-}
-
-// manualFailover asks the planner whether an operator could fail over after l, by accepting data
-// loss and confirming that the hosts are off. If not, it returns blocked, the automatic outcome.
-func (k *situation) manualFailover(l loss, blocked outcome) outcome {
+// byOperator asks the planner whether an operator could do what is blocked, by accepting data loss and
+// confirming that the hosts are off. If not, it returns blocked.
+func (k *situation) byOperator(blocked outcome) outcome {
 	in := k.in
 	in.Asked = &Request{Kind: forestall.Failover, AcceptDataLoss: true, PoweredOff: k.source.Node}
-	d := newSituation(in).choose()
-	if d.Operation != forestall.Failover {
+	if blocked.replaced && blocked.target.Node != "" && !k.can.FixedMembers && !k.singleVM() {
+		in.Asked = &Request{Kind: forestall.PreProvision, Environment: blocked.env}
+	}
+	v := newSituation(in).choose()
+	if v.Operation == "" {
 		return blocked
 	}
-	blocked.State = forestall.ProtectedManually
-	return outcome{Protection: blocked.Protection, lost: l, target: TakeoverTarget{Node: d.Node, Resource: cmp.Or(d.Destination, d.Source)}, env: d.Environment, placed: d.Destination == ""}
+	o := outcomeOf(v, blocked.lost)
+	o.Protection = blocked.Protection
+	o.State = forestall.ProtectedManually
+	return o
 }
 
 // applyDependencies passes an outage on to the groups that depend on the affected one.

@@ -10,9 +10,6 @@ import (
 // followExternal keeps all copies of a group replicating from its external primary. It never
 // promotes one, because Forestall cannot fence that primary (docs/adr/0315).
 func (k *situation) followExternal() proposal {
-	if k.blockedByOperation() {
-		return k.awaitOperation()
-	}
 	from := k.in.externalPrimary()
 	p := proposal{act: true, kind: forestall.PreProvision, consented: true}
 	missing := k.missingCopies()

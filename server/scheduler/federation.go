@@ -105,14 +105,14 @@ func (k *situation) superseded(m *Member) bool {
 
 // siteSurplus returns how many more standbys a datacenter has than its required minimum.
 func (k *situation) siteSurplus(site string) int {
-	all := slices.Concat(k.standby, k.provisioning, slices.DeleteFunc(slices.Concat(k.unready, k.failedStandbys), func(m *Member) bool { return !k.recovering(m) }))
+	all := slices.Concat(k.standby, k.provisioning, k.returning())
 	return len(slices.DeleteFunc(all, func(m *Member) bool { return k.datacenter(m) != site })) - k.siteFloor(site)
 }
 
 // needsStandby reports whether the group has fewer standbys than rule r requires, or lacks a
 // synchronous standby that r can provide.
 func (k *situation) needsStandby(r forestall.StandbyRule) bool {
-	if r.When.Always && r.Tier != forestall.Warm && k.standbyCount() < k.in.Spec.Capabilities().Sync.Standbys {
+	if r.When.Always && r.Tier != forestall.Warm && k.standbyCount() < k.can.Sync.Standbys {
 		return true
 	}
 	if k.countsPerSite() && r.When.Always {
@@ -126,12 +126,15 @@ func (k *situation) floorStatus(r forestall.StandbyRule) string {
 	if site := k.ruleSite(r); k.countsPerSite() {
 		return fmt.Sprintf("the group has %d of %d permanent standbys in %s", k.siteFloor(site)+k.siteSurplus(site), k.siteFloor(site), site)
 	}
-	return fmt.Sprintf("the group has %d of %d permanent standbys", k.standbyCount(), max(r.Count, k.in.Spec.Capabilities().Sync.Standbys))
+	return fmt.Sprintf("the group has %d of %d permanent standbys", k.standbyCount(), max(r.Count, k.can.Sync.Standbys))
 }
 
 // crossSite is the guard for a move to another datacenter.
 func crossSite(k *situation, p proposal) forestall.Guard {
 	const name = "datacenter"
+	if !moves(p.kind) || k.distance(p.source, p.dest) == 0 {
+		return forestall.Guard{}
+	}
 	f, asked, to := k.in.Federation, k.in.Asked, k.datacenter(p.dest)
 	manual := p.kind == forestall.Failover && !f.Automatic
 	switch {
@@ -140,8 +143,8 @@ func crossSite(k *situation, p proposal) forestall.Guard {
 	case manual && asked == nil:
 		return guard(name, false, "the federation has no witness, so a failover to "+to+" is manual", "a witness or a third datacenter",
 			"run forestall group failover "+string(k.in.Spec.ID)+", or add a witness")
-	case manual && k.in.Spec.WriterPolicy != forestall.Multi && !k.node(p.source).Connected && asked.PoweredOff != p.source.Node:
-		return guard(name, false, fmt.Sprintf("without a witness, %s keeps writing while its datacenter is unreachable", p.source.Resource.ID), "a primary that has stopped",
+	case manual && !k.multiWriter() && !k.node(p.source).Connected && asked.PoweredOff != p.source.Node:
+		return guard(name, false, fmt.Sprintf("without a witness, %s keeps writing while its datacenter is unreachable", p.source.ID), "a primary that has stopped",
 			k.powerOffAdvice(p.source))
 	}
 	return guard(name, true, "the group may move to "+to, "", "")

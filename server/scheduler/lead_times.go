@@ -118,3 +118,21 @@ func untilLaterWindow(windows []forestall.Window, now time.Time, within time.Dur
 	}
 	return next.Sub(now)
 }
+
+// LastWindow returns when the last window before deadline opens, but not before now. It returns
+// the zero time if there is none.
+func LastWindow(windows []forestall.Window, now, deadline time.Time) (last time.Time) {
+	for _, w := range windows {
+		start, err := time.Parse("15:04", w.Start)
+		first := deadline.UTC().Truncate(24 * time.Hour).Add(time.Duration(start.Hour())*time.Hour + time.Duration(start.Minute())*time.Minute)
+		for day := 0; err == nil && day <= 8; day++ {
+			if from, until, ok := w.Open(first.AddDate(0, 0, -day)); ok && !from.After(deadline) && until.After(now) && from.After(last) {
+				last = from
+			}
+		}
+	}
+	if !last.IsZero() && last.Before(now) {
+		return now
+	}
+	return last
+}

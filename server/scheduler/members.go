@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/server/internal/facts"
 )
 
 // Adoptee is a member that the spec lists and that has no resource yet.
@@ -40,50 +41,18 @@ func (c *fleetTotals) availableAt(n forestall.Node, host string) bool {
 	return n.Address == strings.Trim(host, "[]") && c.view.Nodes[n.ID].Connected && c.state.UsedSlots(n.ID) < n.Slots
 }
 
-// fixedMembers reports whether the spec lists the group's members.
-func (k *situation) fixedMembers() bool { return k.in.Spec.Capabilities().FixedMembers }
-
-// rules returns the policy for the group. With fixed members, the rules that create and
-// remove resources are replaced by adoption.
-func (k *situation) rules() []rule {
-	if k.followsExternal() {
-		return append([]rule{{"external-primary", false, (*situation).followsExternal, (*situation).followExternal}}, policy()...)
-	}
-	if first := k.vmPolicy(); first != nil {
-		return append(first, policy()...)
-	}
-	if !k.fixedMembers() {
-		return policy()
-	}
-	var all []rule
-	for _, r := range policy() {
-		switch r.class {
-		case "place":
-			// A member whose entry was changed must be removed before it is adopted again.
-			all = append(all, rule{"unlisted", true, (*situation).allMembersChanged, (*situation).removeUnlisted})
-			// Adoption waits if a failover or switchover can start now.
-			free := k.source != nil && !k.failed() && !k.moveDue() || !slices.ContainsFunc(k.standby, k.mayTakeOver)
-			all = append(all, rule{"adopt", true, func(k *situation) bool { return free && !k.restartable() && k.adoptMember().act }, (*situation).adoptMember})
-		case "failed-no-standby":
-			all = append(all,
-				rule{"unlisted", true, func(k *situation) bool { return !k.moveDue() && k.unlisted() != nil }, (*situation).removeUnlisted},
-				rule{r.class, false, r.when, (*situation).awaitRepair})
-		case "failed-irreplaceable":
-			if !k.in.Spec.Capabilities().Unmanaged {
-				all = append(all, r)
-			}
-		case "quarantine-full", "rejoin", "floor", "prepare-along", "standby-failed", "standby-outdated", "scale-down", "retire", "failback-prepare":
-		default:
-			all = append(all, r)
-		}
-	}
-	return all
+// adoptionDue reports whether a listed member should be adopted. That waits if a restart, a failover or a
+// switchover can start now.
+func (k *situation) adoptionDue() bool {
+	moving := (k.source == nil || k.failed() || k.moveDue()) && slices.ContainsFunc(k.standby, k.mayTakeOver)
+	restarting := k.restartDue() && k.restart().final
+	return !moving && !restarting && k.adoptMember().act
 }
 
 // mayTakeOver reports whether standby m can replace the source, or became a standby too
 // recently to have passed its checks.
 func (k *situation) mayTakeOver(m *Member) bool {
-	return !k.failed() && k.source != nil || k.usable(m) || k.reporting(m) && k.in.Now.Sub(m.PhaseSince) < evidenceTTL
+	return !k.failed() && k.source != nil || k.usable(m) || k.reporting(m) && k.justProvisioned(m)
 }
 
 // adoptMember proposes to adopt a member that the spec lists, or to make one a standby again.
@@ -100,7 +69,7 @@ func (k *situation) adoptMember() proposal {
 	}
 	for _, m := range slices.Concat(k.quarantined, k.failedStandbys, k.unready, k.standby) {
 		listed, ok := k.in.Spec.Member(m.Resource)
-		if !ok || m.Claim != "" || !k.observed(m) || m.Seen.Silent || !k.node(m).Connected {
+		if !ok || m.Claim != "" || !k.agentAvailable(m) {
 			continue
 		}
 		if why := k.rejoinReason(m, listed); why != "" {
@@ -144,34 +113,40 @@ func (k *situation) shortOfInstances() bool {
 // rejoinReason explains why an inactive member should be provisioned again now, or
 // returns "".
 func (k *situation) rejoinReason(m *Member, listed forestall.ListedMember) string {
-	can, asked := k.in.Spec.Capabilities(), k.in.Asked != nil
+	can := k.can
 	resets := !can.Unmanaged && (listed.Tier != forestall.Hot || k.exited(m)) // the driver stops or starts it
 	switch {
-	case m.Phase == forestall.Quarantine && can.HoldsData && !asked:
-		// Only an operator knows whether a former primary replicates from the new one.
-	case m.Phase == forestall.Quarantine:
-		needed := asked || k.source == nil || k.failed()
-		holdDownOver := k.in.Now.Sub(m.PhaseSince) >= k.pol.HoldDown.D()
-		if (needed || holdDownOver) && (resets || m.Seen.Ready && (needed || m.Health == forestall.Healthy)) {
-			return fmt.Sprintf("it has been in quarantine for %s", k.age(m.PhaseSince))
-		}
+	case m.Phase == forestall.Quarantine && k.mayLeaveQuarantine(m, resets):
+		return fmt.Sprintf("it has been in quarantine for %s", k.age(m.PhaseSince))
 	case m.Role != forestall.RoleStandby:
 	case !listed.Standby && k.shortOfInstances() && m.Seen.Ready:
 		return fmt.Sprintf("%d of %d instances are active", len(k.active), k.in.Spec.Instances)
 	case m.Tier != listed.Tier:
 		return fmt.Sprintf("it is a %s standby, and the spec asks for %s", m.Tier, listed.Tier)
-	case resets && (!m.Seen.Ready || m.Health == forestall.HealthFailed) && k.in.Now.Sub(m.PhaseSince) >= evidenceTTL:
+	case resets && (!m.Seen.Ready || m.Health == forestall.HealthFailed) && k.in.Now.Sub(m.PhaseSince) >= facts.EvidenceTTL:
 		return "it is not ready" + because(m.Seen.Why)
-	case !can.Unmanaged && !k.in.Status.LegacyRecovery && k.hungAlone(m):
+	case !can.Unmanaged && k.hungAlone(m):
 		return fmt.Sprintf("it has not responded for %s", k.age(m.HealthSince))
 	}
 	return ""
 }
 
+// mayLeaveQuarantine reports whether the listed member m may become a standby again. resets is true if
+// the driver stops or starts it for that.
+func (k *situation) mayLeaveQuarantine(m *Member, resets bool) bool {
+	asked := k.in.Asked != nil
+	if k.can.HoldsData && !asked { // only an operator knows whether a former primary replicates from the new one
+		return false
+	}
+	needed := asked || k.source == nil || k.failed()
+	holdDownOver := k.in.Now.Sub(m.PhaseSince) >= k.pol.HoldDown.D()
+	return (needed || holdDownOver) && (resets || m.Seen.Ready && (needed || m.Health == forestall.Healthy))
+}
+
 // hungAlone reports whether m has been unresponsive for hungFor, and the source is not failing
 // in the same way.
 func (k *situation) hungAlone(m *Member) bool {
-	return k.unresponsive(m) && k.in.Now.Sub(later(m.HealthSince, m.PhaseSince)) >= hungFor && (k.source == nil || !k.failsAlike(m))
+	return k.unresponsive(m) && k.unchangedFor(m) >= hungFor && (k.source == nil || !k.failsAlike(m))
 }
 
 // unresponsive reports whether a standby listed in the spec is running but does not respond.
@@ -180,7 +155,7 @@ func (k *situation) hungAlone(m *Member) bool {
 func (k *situation) unresponsive(m *Member) bool {
 	unready := m.Phase == forestall.Provisioning && k.running(m) && !m.Seen.Ready
 	starting := k.failedRejoins(m) > 0 && k.in.Now.Sub(k.attempt(forestall.PreProvision).EndedAt) < hangDelayMax
-	return k.hungStandby(m) || unready && !starting && !k.in.Spec.Capabilities().HoldsData
+	return k.hungStandby(m) || unready && !starting && !k.can.HoldsData
 }
 
 // placeAdoptee selects the node that will monitor the adopted member a. If the spec names no
@@ -190,7 +165,7 @@ func (k *situation) placeAdoptee(a Adoptee) *placement {
 	var fit []NodeInfo
 	if e := k.environment(a.Environment); e != nil && (e.Capacity == 0 || e.Used < e.Capacity) {
 		fit = slices.DeleteFunc(slices.Clone(e.Nodes), func(n NodeInfo) bool {
-			unavailable := !n.Connected || n.shuttingDown() || n.Used >= n.Slots
+			unavailable := !n.canHost()
 			return unavailable || a.Node != "" && n.ID != a.Node || a.Node == "" && k.holdOnNode(a.Environment, n.ID) != nil
 		})
 	}
@@ -210,7 +185,7 @@ func (k *situation) placeAdoptee(a Adoptee) *placement {
 // the writer under a lease.
 func (k *situation) onlyMonitors(p proposal) bool {
 	s := k.in.Spec
-	return k.fixedMembers() && p.consented && (p.place != nil || p.kind == forestall.Deprovision && !s.Capabilities().RoleCommands) &&
+	return k.can.FixedMembers && p.consented && (p.place != nil || p.kind == forestall.Deprovision && !s.Capabilities().RoleCommands) &&
 		(s.Capabilities().Unmanaged || s.WriterPolicy == forestall.Multi || len(s.Members()) == 1)
 }
 
@@ -234,10 +209,6 @@ func (k *situation) allMembersChanged() bool {
 
 func (k *situation) removeUnlisted() proposal {
 	return proposal{act: true, kind: forestall.Deprovision, dest: k.unlisted(), consented: true, why: "it does not match an entry in the group spec"}
-}
-
-func (k *situation) awaitRepair() proposal {
-	return proposal{why: k.failure() + "; no standby is ready; repair it, or list a working standby in the group spec"}
 }
 
 // missingStandby is the protection status of a group with fixed members and no ready
@@ -265,8 +236,10 @@ func (k *situation) atHome(m *Member) bool {
 // supported rejects the operations that a driver with fixed members cannot carry out.
 func supported(k *situation, p proposal) forestall.Guard {
 	const name, limit = "driver", "an operation that the driver supports"
-	can := k.in.Spec.Capabilities()
+	can := k.can
 	switch {
+	case !can.FixedMembers:
+		return forestall.Guard{}
 	case p.kind == forestall.PreProvision && p.dest == nil && (p.place == nil || p.place.id == ""):
 		return guard(name, false, "no listed member is waiting to become a standby", limit, "repair a member, or list another with standby: true in the spec's "+can.Driver+" section")
 	case !can.Unmanaged:

@@ -77,12 +77,12 @@ func TestFencingSystemdWriterRequiresAgentOrFenceDevice(t *testing.T) {
 	}
 }
 
-func TestStaleStandbyIsNotReadyInAGroupWithoutAPrimary(t *testing.T) {
-	in := base()
+func TestStaleStandbyIsNotPromotedInAGroupWithoutAPrimary(t *testing.T) {
+	in := database()
 	in.Members = in.Members[1:]
 	standby := &in.Members[0]
 	standby.StaleSince, standby.Tier = in.Now.Add(-time.Minute), forestall.Hot
-	if g := destinationReady(newSituation(in), proposal{kind: forestall.Failover, dest: standby}); g.OK || !strings.Contains(g.Value, "has not replicated") {
+	if g := keepsAcknowledgedWrites(newSituation(in), proposal{kind: forestall.Failover, dest: standby}); g.OK || !strings.Contains(g.Value, "has not replicated") {
 		t.Errorf("%+v", g)
 	}
 }

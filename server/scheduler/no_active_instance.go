@@ -32,8 +32,3 @@ func (k *situation) recoverGroup() proposal {
 	}
 	return p
 }
-
-// unfenced reports whether m is not active but may still accept writes.
-func unfenced(m Member) bool {
-	return m.Phase == forestall.Activating || m.Phase == forestall.Fencing
-}

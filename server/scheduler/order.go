@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/server/internal/facts"
 )
 
 // dependencyWait is how long after its own failure a group waits for the failover of a
@@ -33,7 +34,7 @@ func (k *situation) failingOver() bool {
 	case k.failed():
 		return k.choose().Operation == forestall.Failover
 	default: // hosts that were lost together are detected a moment apart
-		return k.observed(m) && len(m.Seen.FailingFrom) > 0 && len(m.Seen.PassingFrom) == 0 && k.in.Now.Sub(m.Seen.FailingSince) < k.pol.OnFailure.Grace.D()+evidenceTTL
+		return k.condition(m).Failing() && k.in.Now.Sub(m.Seen.FailingSince) < k.pol.OnFailure.Grace.D()+facts.EvidenceTTL
 	}
 }
 
@@ -41,20 +42,12 @@ func (k *situation) failingOver() bool {
 // does not wait for a dependency that cannot fail over, or for longer than dependencyWait.
 func afterDependencies(k *situation, p proposal) forestall.Guard {
 	const limit = "dependencies fail over first"
+	if k.in.Unit == nil || len(k.in.Spec.DependsOn) == 0 {
+		return forestall.Guard{}
+	}
 	first := k.findRelated(func(o RelatedGroup) bool { return o.FailingOver && slices.Contains(k.in.Spec.DependsOn, o.Group) })
 	if first == nil || p.source == nil || k.in.Now.Sub(p.source.HealthSince) >= dependencyWait {
 		return guard("unit", true, "no dependency to wait for", limit, "")
 	}
 	return guard("unit", false, string(first.Group)+" is failing over", limit, "wait; this delay ends "+forestall.Duration(dependencyWait).Short()+" after the failure")
-}
-
-// failoverOrderGuards returns the guards that decide when a failover may start.
-func (k *situation) failoverOrderGuards() (all []check) {
-	if k.in.Status.LegacyRecovery {
-		all = append(all, budgetReactive)
-	}
-	if k.in.Unit != nil && len(k.in.Spec.DependsOn) > 0 {
-		all = append(all, afterDependencies)
-	}
-	return all
 }

@@ -23,6 +23,8 @@ type placement struct {
 	why    string // explains a deviation from the standby rule
 	risky  bool   // the node has a high score
 	checks []forestall.Guard
+
+	avoided forestall.NodeID // an eligible node that was not chosen because of its score
 }
 
 // placeBy returns the placement of the first standby rule that fits. If none fits, it returns
@@ -86,7 +88,7 @@ func (k *situation) placeBy(rules []forestall.StandbyRule, forecast bool) *place
 // hasCopy reports whether a node already hosts a standby with the group's data. A second
 // copy would fail with the first, and cannot use the same port.
 func (k *situation) hasCopy(n forestall.NodeID) bool {
-	return k.in.Spec.Capabilities().HoldsData && slices.ContainsFunc(slices.Concat(k.standby, k.unpromotable, k.provisioning), func(m *Member) bool { return m.Node == n })
+	return k.can.HoldsData && slices.ContainsFunc(slices.Concat(k.standby, k.unpromotable, k.provisioning), func(m *Member) bool { return m.Node == n })
 }
 
 // placeHome returns a placement in the group's home environment. Standby rules do not apply to
@@ -111,10 +113,7 @@ func (k *situation) placeIn(env forestall.EnvironmentID, tier forestall.Tier) *p
 	})
 }
 
-// placeAmong chooses one of the selected nodes in env. In order of priority, it prefers a node without two recent
-// failed attempts (its disk may be full), a passed takeover check, more disk space if the source's disk is filling, a
-// lower node score, fewer of the group's resources, fewer failed attempts, tighter packing of
-// a provider's hosts, more free memory for a VM, less load, and a lower ID.
+// placeAmong chooses the bestNode among the selected ones in env.
 func (k *situation) placeAmong(env forestall.EnvironmentID, tier forestall.Tier, selected func(forestall.Node) bool) *placement {
 	tier = k.allowedTier(tier)
 	p := &placement{env: env, tier: tier}
@@ -124,46 +123,21 @@ func (k *situation) placeAmong(env forestall.EnvironmentID, tier forestall.Tier,
 		return p
 	}
 	sizes := k.sizes(e)
-	slots, limit := e.Omitted.Slots, e.Capacity
-	var held []NodeInfo
-	fit := make([]NodeInfo, 0, len(e.Nodes))
+	slots := e.Omitted.Slots
 	only, there := k.adoptionNode(), false
-	memory := memoryFilter{need: k.newVMMemory()}
 	for _, n := range e.Nodes {
-		slots += n.Slots
-		there = there || n.ID == only
-		switch {
-		case only != "" && n.ID != only, !selected(n.in(env)):
-		case !n.Alive || !n.Connected || n.shuttingDown() || n.Late || n.Used >= n.Slots:
-		case k.excludedAsSourceNode(n.ID):
-		case !suits(n, sizes):
-		case k.occupied(n.ID), k.hasCopy(n.ID), !memory.admits(n):
-		case k.holdOnNode(e.Environment.ID, n.ID) != nil:
-			held = append(held, n)
-		default:
-			fit = append(fit, n)
-		}
+		slots, there = slots+n.Slots, there || n.ID == only
 	}
-	if len(fit) == 0 && k.in.Asked != nil { // a pause or maintenance restricts automation, not operators
-		fit = held
-	}
+	memory := memoryFilter{need: k.newVMMemory()}
+	fit := k.eligibleNodes(e, func(n NodeInfo) bool {
+		return (only == "" || n.ID == only) && selected(n.in(env)) && suits(n, sizes) && memory.admits(n)
+	})
 	anyHost := selected(forestall.Node{Environment: env}) // a provider's new host has no labels
 	if len(fit) == 0 && len(sizes) > 0 && only == "" && anyHost {
 		return k.awaitHost(p, e, sizes)
 	}
-	if limit == 0 {
-		limit = slots
-	}
 	if len(fit) > 0 {
-		failed := map[forestall.NodeID]int{}
-		for _, n := range k.attempt(forestall.PreProvision).Nodes {
-			failed[n]++
-		}
-		best := slices.MinFunc(fit, func(a, b NodeInfo) int {
-			return cmp.Or(cmp.Compare(max(1, failed[a.ID]), max(1, failed[b.ID])),
-				k.takeoverRank(forestall.PreProvision, a.ID, "")-k.takeoverRank(forestall.PreProvision, b.ID, ""),
-				k.lacksRoom(a)-k.lacksRoom(b), cmp.Compare(a.Risk, b.Risk), cmp.Compare(k.resourcesOn(a.ID)+k.conflictsOn(a.ID), k.resourcesOn(b.ID)+k.conflictsOn(b.ID)), cmp.Compare(failed[a.ID], failed[b.ID]), cmp.Compare(packing(a), packing(b)), k.memoryRank(a)-k.memoryRank(b), cmp.Compare(a.Used*b.Slots, b.Used*a.Slots), strings.Compare(string(a.ID), string(b.ID)))
-		})
+		best := k.bestNode(fit)
 		p.node, p.size = best.ID, best.Size
 		p.noteRisk(fit)
 	}
@@ -176,23 +150,70 @@ func (k *situation) placeAmong(env forestall.EnvironmentID, tier forestall.Tier,
 		criteria = "selected by the spec, connected"
 	}
 	p.checks = append(p.checks,
-		slotLimit(e, limit),
+		slotLimit(e, cmp.Or(e.Capacity, slots)),
 		memory.explain(guard("destination-capacity", len(fit) > 0, fmt.Sprintf("%s nodes in %s are eligible (%s, not paused, with a free slot, and hosting no other copy of the data)", e.eligible(len(fit)), env, criteria), "at least 1", "add a node or a slot in "+string(env)), ""),
 	)
 	return p
 }
 
+// eligibleNodes returns the nodes of e that suit the caller and can take a new resource of the group.
+// A pause or maintenance restricts automation, so an operator gets those nodes if there is no other.
+func (k *situation) eligibleNodes(e *EnvironmentInfo, suitable func(NodeInfo) bool) []NodeInfo {
+	var held []NodeInfo
+	fit := make([]NodeInfo, 0, len(e.Nodes))
+	for _, n := range e.Nodes {
+		switch {
+		case !n.canHost(), n.Late, k.excludedAsSourceNode(n.ID), k.occupied(n.ID), k.hasCopy(n.ID), !suitable(n):
+		case k.holdOnNode(e.ID, n.ID) != nil:
+			held = append(held, n)
+		default:
+			fit = append(fit, n)
+		}
+	}
+	if len(fit) == 0 && k.in.Asked != nil {
+		return held
+	}
+	return fit
+}
+
+// bestNode chooses the node for a new resource. In order of priority, it prefers a node without two
+// recent failed attempts (its disk may be full), a passed takeover check, more disk space if the source's
+// disk is filling, a lower node score, fewer of the group's resources, fewer failed attempts, tighter
+// packing of a provider's hosts, more free memory for a VM, less load, and a lower ID.
+func (k *situation) bestNode(eligible []NodeInfo) (best NodeInfo) {
+	var lowest [8]int
+	for i, n := range eligible {
+		failures := k.failuresOn(forestall.PreProvision, n.ID)
+		rank := [...]int{
+			max(1, failures), k.takeoverRank(forestall.PreProvision, n.ID, ""), k.lacksRoom(n), n.Risk,
+			k.resourcesOn(n.ID) + k.conflictsOn(n.ID), failures, packing(n), k.memoryRank(n),
+		}
+		if i == 0 || cmp.Or(slices.Compare(rank[:], lowest[:]), n.Used*best.Slots-best.Used*n.Slots, cmp.Compare(n.ID, best.ID)) < 0 {
+			best, lowest = n, rank
+		}
+	}
+	return best
+}
+
+// failuresOn counts the recent failed operations of one kind that placed a resource on node.
+func (k *situation) failuresOn(kind forestall.OperationKind, node forestall.NodeID) (n int) {
+	for _, failed := range k.attempt(kind).Nodes {
+		n += count(failed == node)
+	}
+	return n
+}
+
 // excludedAsSourceNode reports whether n is the source's node and must not be used, because a
 // resource there would fail with the source.
 func (k *situation) excludedAsSourceNode(n forestall.NodeID) bool {
-	return k.source != nil && k.source.Node == n && (k.in.Spec.WriterPolicy != forestall.Multi || k.failed() && k.in.Asked == nil)
+	return k.source != nil && k.source.Node == n && (!k.multiWriter() || k.failed() && k.in.Asked == nil)
 }
 
 // adoptionNode returns the node of the existing server that a new group adopts. The group must
 // start there, because its data is there. It returns "" if any node will do or the group
 // already has an active instance.
 func (k *situation) adoptionNode() forestall.NodeID {
-	if adopt := k.in.Spec.Capabilities().Adopt; adopt != nil && k.source == nil {
+	if adopt := k.can.Adopt; adopt != nil && k.source == nil {
 		return adopt.Node
 	}
 	return ""
@@ -295,68 +316,6 @@ func (k *situation) inTime(p *placement) forestall.Guard {
 	return guard("in-time", !p.late, value, "less than the median time to failure, "+left(s.MedianMS).String(), keep)
 }
 
-// bestStandby selects the destination of an operation, from env if that is given. It prefers
-// fewer vetoes, a selected host, a higher priority, the same datacenter, the current release, a
-// lower node score, a lower score, and a lower ID. It returns nil if there is no standby.
-func (k *situation) bestStandby(kind forestall.OperationKind, source *Member, env ...forestall.EnvironmentID) *Member {
-	all, checks := k.standby, destinationGuards()
-	if len(env) > 0 {
-		all = k.standbysIn(env[0])
-	}
-	if kind == forestall.Failover || kind == forestall.Drill {
-		checks = append(failoverTargetGuards(), destinationMinimum)
-	}
-	if k.movesUnit(proposal{kind: kind}) {
-		checks = append(checks, unitOrder)
-	}
-	vetoes := func(m *Member) (n int) {
-		if g, series := k.remedyGuard(m.Node, m); kind == forestall.Switchover && series != "" && !g.OK {
-			n++
-		}
-		if m.Seen != nil && m.Seen.Mismatch != "" {
-			n++
-		}
-		if kind != forestall.Drill && k.takeoverRank(kind, m.Node, m.ID) == checkFailed {
-			n += 2
-		}
-		if m.Seen != nil && m.Seen.Stalled && kind != forestall.Drill {
-			n++
-		}
-		for _, evaluate := range checks {
-			if !evaluate(k, proposal{kind: kind, source: source, dest: m}).OK {
-				n++
-			}
-		}
-		if kind == forestall.Failover && !k.usable(m) {
-			n += 2 * len(checks) // the other checks are only preferences
-		}
-		if kind == forestall.Failover && (m.Lagging || k.in.Status.Held.K > 0 && !slices.Contains(k.in.Status.Held.Members, m.Resource.ID)) {
-			n += len(checks)
-		}
-		return n
-	}
-	release := func(m *Member) int {
-		if k.runsOldRelease(m) {
-			return 1
-		}
-		return 0
-	}
-	if len(all) == 0 {
-		return nil
-	}
-	return slices.MinFunc(all, func(a, b *Member) int {
-		return cmp.Or(cmp.Compare(vetoes(a), vetoes(b)), trueLast(a.Misplaced, b.Misplaced), b.Standby.Priority-a.Standby.Priority,
-			k.distance(source, a)-k.distance(source, b), release(a)-release(b), k.node(a).Risk-k.node(b).Risk, cmp.Compare(k.scoreOf(a), k.scoreOf(b)), cmp.Compare(a.Resource.ID, b.Resource.ID))
-	})
-}
-
-func (k *situation) scoreOf(m *Member) int {
-	if score, known := k.destinationScore(m); known {
-		return score
-	}
-	return 1001
-}
-
 // destinationScore returns the score of a standby in permille. One that does not run has
 // the score of its node.
 func (k *situation) destinationScore(m *Member) (permille int, known bool) {
@@ -374,7 +333,7 @@ func (k *situation) destinationScore(m *Member) (permille int, known bool) {
 func (k *situation) holdOn(ms ...*Member) *forestall.Hold {
 	for i, h := range k.in.Holds {
 		for _, m := range ms {
-			if m != nil && (holdCovers(h, m.Environment, m.Node) || h.Scope == forestall.ScopeResource && h.Name == string(m.Resource.ID)) {
+			if m != nil && (holdCovers(h, m.Environment, m.Node) || h.Scope == forestall.ScopeResource && h.Name == string(m.ID)) {
 				return &k.in.Holds[i]
 			}
 		}
@@ -398,4 +357,12 @@ func (k *situation) holdOnNode(env forestall.EnvironmentID, node forestall.NodeI
 
 func holdCovers(h forestall.Hold, env forestall.EnvironmentID, node forestall.NodeID) bool {
 	return h.Scope == forestall.ScopeEnvironment && h.Name == string(env) || h.Scope == forestall.ScopeNode && h.Name == string(node)
+}
+
+// guards returns the checks of p, which may be nil.
+func (p *placement) guards() []forestall.Guard {
+	if p == nil {
+		return nil
+	}
+	return p.checks
 }

@@ -4,67 +4,12 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/facts"
 )
-
-// rule is one rule of the planner's policy. Its class becomes the Class of the decision.
-type rule struct {
-	class  string
-	yields bool // if the rule is vetoed, later rules are evaluated too
-	when   func(*situation) bool
-	do     func(*situation) proposal
-}
-
-// policy returns the planner's rules in order of priority; the first match wins.
-// TestPolicyRuleOrder covers each pair of neighbouring rules that can match together.
-func policy() []rule {
-	return []rule{
-		{"operation-running", false, (*situation).blockedByOperation, (*situation).awaitOperation},
-		{"place", true, (*situation).needsInstance, (*situation).placeFirst},
-		{"no-carrier", false, func(k *situation) bool { return k.source == nil }, (*situation).recoverGroup},
-		{"failed-restart", false, (*situation).restartable, (*situation).restart},
-		{"failed-irreplaceable", true, (*situation).irreplaceable, (*situation).restartIrreplaceable},
-		{"failed-again", true, (*situation).keepsCrashing, (*situation).restartAgain},
-		{ClassHung, true, (*situation).mustBeKilled, (*situation).killAndRestart},
-		{"failed-move", false, (*situation).hasSuccessor, (*situation).failover},
-		{"quarantine-full", true, func(k *situation) bool { return k.overflow() != nil && !k.moveDue() }, (*situation).trimQuarantine},
-		{"failed-no-standby", false, (*situation).failed, (*situation).replace},
-		{"follow", true, (*situation).unitMovesElsewhere, (*situation).followUnit},
-		{"go-along", true, func(k *situation) bool { return k.departingGroup() != nil }, (*situation).moveWithUnit},
-		{"rejoin", true, func(k *situation) bool { return k.rejoinCandidate() != nil && !k.moveDue() }, (*situation).rejoin},
-		{"quarantine-in-the-way", true, func(k *situation) bool { return k.slotBlocker() != nil && !k.moveDue() }, (*situation).makeRoom},
-		{"scale-in", true, (*situation).hasSurplusInstance, (*situation).removeInstance},
-		{ClassSpecChanged, true, (*situation).specChanged, (*situation).rollOutSpec},
-		{"free-port", true, (*situation).rolloutNeedsPort, (*situation).removeInstance},
-		{"floor", true, func(k *situation) bool {
-			return k.lacksPermanentStandby() && !k.moveDue() && !k.riskNotFromHost() && !k.awaitsRejoin()
-		}, (*situation).keepFloor},
-		{"prediction-off", false, func(k *situation) bool { return k.pol.Prediction == "off" && k.atRisk() }, (*situation).predictiveProposal},
-		{"stale", false, func(k *situation) bool { return !k.scored(k.source) }, (*situation).predictiveProposal},
-		{"workload", false, func(k *situation) bool { return k.atRisk() && k.cause() == forestall.CauseWorkload }, (*situation).predictiveProposal},
-		{"path", false, func(k *situation) bool { return k.atRisk() && k.cause() == forestall.CausePath }, (*situation).predictiveProposal},
-		{"sensor", false, func(k *situation) bool { return k.atRisk() && k.cause() != forestall.CauseHost }, (*situation).predictiveProposal},
-		{"risk-move", false, (*situation).moveDue, (*situation).predictiveProposal},
-		{"too-late", false, (*situation).tooLate, (*situation).predictiveProposal},
-		{"risk-provision", false, func(k *situation) bool { return k.triggeredRules() != nil }, (*situation).predictiveProposal},
-		{"prepared", false, (*situation).atRisk, (*situation).waitWithStandby},
-		{"prepare-along", true, (*situation).lacksStandbyForUnit, (*situation).provisionForUnit},
-		{"standby-failed", true, func(k *situation) bool { return k.unusableStandby() != nil }, (*situation).retireFailed},
-		{"standby-outdated", true, func(k *situation) bool {
-			return k.stablyHealthy() && !k.unitMovesElsewhere() && k.outdatedStandby() != nil
-		}, (*situation).replaceOutdated},
-		{"scale-down", true, func(k *situation) bool { return k.surplus() != nil }, (*situation).scaleDown},
-		{"retire", true, func(k *situation) bool { return k.expiredQuarantine() != nil }, (*situation).retireSource},
-		{"failback-prepare", true, func(k *situation) bool { return k.failbackDue() && len(k.standbysIn(k.in.Spec.Home)) == 0 }, (*situation).provisionAtHome},
-		{"failback", true, (*situation).failbackDue, (*situation).failback},
-		{"drill", true, (*situation).drillDue, (*situation).drill},
-		{"steady", false, func(*situation) bool { return true }, (*situation).steady},
-	}
-}
 
 // blockedByOperation reports whether the planner must wait for the group's running operation.
 // An operation normally handles a failure of its source itself, unless a repair may preempt it
@@ -72,18 +17,16 @@ func policy() []rule {
 func (k *situation) blockedByOperation() bool {
 	op := k.in.Status.Operation
 	switch {
-	case op == nil, op.Kind == forestall.Remedy: // see awaitsCommand
-		return false
-	case k.failedBesideRollout(op):
+	case op == nil, op.Kind == forestall.Remedy, k.failedBesideRollout(op): // for a remedy, see awaitsCommand
 		return false
 	case op.Kind == forestall.Drill:
 		return k.source != nil && !k.failed() && !k.atRisk() && k.rejoinCandidate() == nil && len(k.failedStandbys)+len(k.unready) == 0
+	case !k.failed():
+		return true
+	case len(k.standby) > 0, k.restartDue():
+		return !k.yieldsTo(op, proposal{kind: forestall.Failover})
 	}
-	repair := proposal{}
-	if len(k.standby) > 0 || k.restartable() || k.irreplaceable() || k.keepsCrashing() || k.mustBeKilled() {
-		repair.kind = forestall.Failover
-	}
-	return !(k.failed() && k.yieldsTo(op, repair))
+	return !k.yieldsTo(op, proposal{})
 }
 
 // yieldsTo reports whether p may preempt op. The state machine then ends op in the same log
@@ -134,82 +77,31 @@ func (k *situation) placeFirst() proposal {
 	if k.adoptionNode() != "" && k.isVM() {
 		why += "; adopting the running domain on " + string(k.adoptionNode())
 	} else if k.adoptionNode() != "" {
-		why += fmt.Sprintf("; adopting the running server on %s with data directory %s", k.adoptionNode(), k.in.Spec.Capabilities().Adopt.DataDir)
+		why += fmt.Sprintf("; adopting the running server on %s with data directory %s", k.adoptionNode(), k.can.Adopt.DataDir)
 	}
 	if k.source != nil {
 		why = fmt.Sprintf("%d of %d instances are active", len(k.active), k.in.Spec.Instances)
 		idle := slices.DeleteFunc(slices.Concat(k.standby, k.provisioning, k.unready, k.failedStandbys), func(m *Member) bool { return m.Environment != k.in.Spec.Home })
 		if len(idle) >= k.missingInstances() {
-			return proposal{why: fmt.Sprintf("%s; idle resources in %s must be activated or removed before more are provisioned: %s", why, k.in.Spec.Home, names(ids(idle)))}
+			return proposal{why: fmt.Sprintf("%s; idle resources in %s must be activated or removed before more are provisioned: %s", why, k.in.Spec.Home, facts.Names(ids(idle)))}
 		}
 	}
 	return proposal{act: true, kind: forestall.PreProvision, source: k.source, place: k.placeHome(), consented: true, why: why}
-}
-
-// restartable reports whether the failed source should be restarted in place. Its process must
-// have exited, its agent must be connected, and either the policy prefers a restart or no
-// standby can take over. A failover is preferred if a restart has already failed, or if the
-// failover has more autonomy.
-func (k *situation) restartable() bool {
-	if k.in.Spec.Capabilities().Unmanaged || k.erasedByRestart() != nil {
-		return false
-	}
-	if !k.stoppedOnConnectedHost() || k.node(k.source).shuttingDown() || k.source.Restarts >= k.pol.OnFailure.Restarts {
-		return false
-	}
-	failoverMoreAutonomous := rank(k.autonomy(proposal{kind: forestall.Failover})) > rank(k.autonomy(proposal{kind: forestall.Restart}))
-	return !k.hasSuccessor() || k.pol.OnFailure.Action == "restart" && k.attempt(forestall.Restart).Failures == 0 && !failoverMoreAutonomous
-}
-
-// stoppedOnConnectedHost reports whether the source has failed by exiting or by running
-// read-only, and its agent is connected.
-func (k *situation) stoppedOnConnectedHost() bool {
-	return k.failed() && (k.exited(k.source) || k.readOnly(k.source)) && k.node(k.source).Connected
-}
-
-// irreplaceable reports whether the failed source has data that no standby has, so that it
-// cannot be replaced automatically, and its host is up. It is then restarted whatever the
-// policy prefers, with a back-off.
-func (k *situation) irreplaceable() bool {
-	if k.in.Spec.WriterPolicy == forestall.Multi || !k.stoppedOnConnectedHost() || k.erasedByRestart() != nil {
-		return false
-	}
-	standbysLag := k.in.Spec.Capabilities().Sync.Standbys == 0 && !k.standbyWasReplicating()
-	noSafeStandby := len(k.standby) == 0 || standbysLag || !keepsAcknowledgedWrites(k, proposal{kind: forestall.Failover}).OK ||
-		k.in.Spec.Capabilities().HoldsData && k.replacementBlocked()
-	return noSafeStandby && k.in.Now.Sub(k.attempt(forestall.Restart).EndedAt) >= k.restartDelay()
-}
-
-// standbyWasReplicating reports whether a standby replicated from the source until the source
-// failed. A standby that stopped earlier lacks the writes acknowledged since then.
-func (k *situation) standbyWasReplicating() bool {
-	return slices.ContainsFunc(k.standby, func(m *Member) bool {
-		return m.Seen != nil && k.source.HealthSince.Sub(m.Seen.ReadyAt) <= evidenceTTL && m.StaleSince.IsZero()
-	})
-}
-
-func (k *situation) restartIrreplaceable() proposal {
-	return proposal{act: true, kind: forestall.Restart, source: k.source, why: k.failure() + "; no standby is confirmed to have its acknowledged writes, so it restarts on its own data"}
 }
 
 func (k *situation) failure() string {
 	m := k.source
 	switch {
 	case k.exited(m):
-		return fmt.Sprintf("%s failed: all its processes have exited", m.Resource.ID)
+		return fmt.Sprintf("%s failed: all its processes have exited", m.ID)
 	case k.stuckStarting(m):
-		return fmt.Sprintf("%s failed and does not accept writes after its restart%s", m.Resource.ID, because(m.Seen.Why))
-	case k.readOnly(m):
-		return fmt.Sprintf("%s failed: it was started outside Forestall and is read-only", m.Resource.ID)
+		return fmt.Sprintf("%s failed and does not accept writes after its restart%s", m.ID, because(m.Seen.Why))
+	case k.condition(m).Process == facts.ReadOnly:
+		return fmt.Sprintf("%s failed: it was started outside Forestall and is read-only", m.ID)
 	case m.Seen != nil && len(m.Seen.FailingFrom) > 0:
-		return fmt.Sprintf("%s failed: probes fail from %s", m.Resource.ID, names(m.Seen.FailingFrom))
+		return fmt.Sprintf("%s failed: probes fail from %s", m.ID, facts.Names(m.Seen.FailingFrom))
 	}
-	return fmt.Sprintf("%s failed: %s", m.Resource.ID, m.Reason)
-}
-
-func (k *situation) restart() proposal {
-	why := fmt.Sprintf("%s; restart %d of %d, on its own data", k.failure(), k.source.Restarts+1, k.pol.OnFailure.Restarts)
-	return proposal{act: true, kind: forestall.Restart, source: k.source, why: why}
+	return fmt.Sprintf("%s failed: %s", m.ID, m.Reason)
 }
 
 func (k *situation) failover() proposal {
@@ -232,8 +124,8 @@ func (k *situation) copySource() *Member {
 // an unready or failed standby or, while the group lacks standbys, a quarantined resource. A
 // member whose rejoin has failed repeatedly is skipped, so that it is replaced.
 func (k *situation) rejoinCandidate() *Member {
-	primaryRuns := k.source != nil && k.source.Health != forestall.HealthFailed && k.source.Phase == forestall.Steady && k.observed(k.source) && k.source.Seen.Running == "yes"
-	if k.in.Spec.WriterPolicy == forestall.Multi || !primaryRuns || !k.mayDiscardData() {
+	primaryRuns := k.running(k.source) && !k.failed() && k.source.Phase == forestall.Steady
+	if k.multiWriter() || !primaryRuns || !k.mayDiscardData() {
 		return nil
 	}
 	all := slices.Concat(k.unready, k.failedStandbys)
@@ -241,10 +133,10 @@ func (k *situation) rejoinCandidate() *Member {
 		return k.sharesHost(m) || !k.wantsBack(m) && (!k.inOneDomain() && !k.lacksHotStandby() || k.inSourceDomain(m.Environment))
 	})...)
 	for _, m := range k.rejoinOrder(all) {
-		// Retry a member that keeps failing at most once per evidenceTTL, like a standby that lost
+		// Retry a member that keeps failing at most once per facts.EvidenceTTL, like a standby that lost
 		// its readiness.
-		retryDue := m.Health != forestall.HealthFailed || m.Phase == forestall.Quarantine || k.in.Now.Sub(later(m.HealthSince, m.PhaseSince)) >= evidenceTTL
-		retryDue = retryDue || k.exited(m) && k.in.Now.Sub(m.PhaseSince) >= evidenceTTL
+		retryDue := m.Health != forestall.HealthFailed || m.Phase == forestall.Quarantine || k.unchangedFor(m) >= facts.EvidenceTTL
+		retryDue = retryDue || k.exited(m) && k.in.Now.Sub(m.PhaseSince) >= facts.EvidenceTTL
 		if m.Claim == "" && k.agentAvailable(m) && retryDue && k.repairable(m) && !k.partitioned(m) {
 			return m
 		}
@@ -264,7 +156,7 @@ func (k *situation) rejoin() proposal {
 	m := k.rejoinCandidate()
 	return proposal{
 		act: true, kind: forestall.PreProvision, source: k.source, dest: m, consented: true,
-		why: fmt.Sprintf("%s is the primary, and %s is not replicating from it", k.source.Resource.ID, m.Resource.ID),
+		why: fmt.Sprintf("%s is the primary, and %s is not replicating from it", k.source.ID, m.ID),
 	}
 }
 
@@ -299,10 +191,10 @@ func (k *situation) keepFloor() proposal {
 	rules := k.floorGap()
 	p := proposal{act: true, kind: forestall.PreProvision, source: k.copySource(), place: k.placeBy(rules, false), why: k.floorStatus(rules[0]) + k.targetReason()}
 	switch {
-	case k.commitsBlocked() && k.standbyCount() < k.in.Spec.Capabilities().Sync.Standbys:
+	case k.commitsBlocked() && k.standbyCount() < k.can.Sync.Standbys:
 		p.place, p.why = k.placeReplacement(rules), p.why+"; commits are waiting for one"
 	case k.inOneDomain() && k.standbyCount() >= k.floor():
-		p.why = "all standbys are in the failure domain of " + string(k.source.Resource.ID)
+		p.why = "all standbys are in the failure domain of " + string(k.source.ID)
 	}
 	return k.adoptReplica(p)
 }
@@ -322,7 +214,7 @@ func (k *situation) predictiveProposal() proposal {
 	p.kind, p.dest = forestall.Switchover, k.bestStandby(forestall.Switchover, k.source)
 	p.why = k.describeScore("activate", k.pol.Activate)
 	if s := k.source.Score; s != nil && !k.scored(k.source) {
-		p.why = fmt.Sprintf("the latest report about %s is from %s", k.source.Resource.ID, s.At.Format(time.TimeOnly))
+		p.why = fmt.Sprintf("the latest report about %s is from %s", k.source.ID, s.At.Format(time.TimeOnly))
 	}
 	return p
 }
@@ -342,9 +234,9 @@ func (k *situation) waitWithStandby() proposal {
 	p.why = k.describeScore("preprovision", k.pol.PreProvision) + "; "
 	switch n := len(k.standby); {
 	case n > 0:
-		p.why += fmt.Sprintf("ready standbys: %s; a switchover starts at score %d", names(ids(k.standby)), k.pol.Activate)
+		p.why += fmt.Sprintf("ready standbys: %s; a switchover starts at score %d", facts.Names(ids(k.standby)), k.pol.Activate)
 	case k.standbyCount() > 0:
-		p.why += "not ready yet: " + names(ids(slices.Concat(k.provisioning, k.unready, k.failedStandbys)))
+		p.why += "not ready yet: " + facts.Names(ids(slices.Concat(k.provisioning, k.unready, k.failedStandbys)))
 	default:
 		p.why += "no standby rule applies at this score"
 	}
@@ -360,11 +252,11 @@ func (k *situation) unusableStandby() *Member {
 	for _, m := range slices.Concat(k.failedStandbys, k.unready) {
 		// Keep a database's standby until it has a replacement, if it can be repaired or still
 		// receives every commit.
-		useful := k.repairable(m) || k.observed(m) && m.Seen.Flushing
-		if k.in.Spec.Capabilities().HoldsData && m.Role == forestall.RoleStandby && useful && !k.superseded(m) {
+		useful := k.repairable(m) || k.condition(m).Replication == facts.Flushing
+		if k.can.HoldsData && m.Role == forestall.RoleStandby && useful && !k.superseded(m) {
 			continue
 		}
-		if m.Claim == "" && k.reportedUnusable(m) && k.in.Now.Sub(later(m.HealthSince, m.PhaseSince)) >= k.pol.HoldDown.D() {
+		if m.Claim == "" && k.reportedUnusable(m) && k.unchangedFor(m) >= k.pol.HoldDown.D() {
 			return m
 		}
 	}
@@ -374,14 +266,15 @@ func (k *situation) unusableStandby() *Member {
 // reportedUnusable reports whether a fresh report shows that m is not ready or fails its
 // probes.
 func (k *situation) reportedUnusable(m *Member) bool {
-	return k.observed(m) && (!m.Seen.Ready || len(failingProbes(proposal{dest: m})) > 0)
+	is := k.condition(m)
+	return is.Observed && (!is.Ready || is.Failing())
 }
 
 func (k *situation) retireFailed() proposal {
 	m := k.unusableStandby()
 	return proposal{
 		act: true, kind: forestall.Deprovision, dest: m,
-		why: fmt.Sprintf("standby %s has been unusable for %s: %s", m.Resource.ID, k.age(later(m.HealthSince, m.PhaseSince)), cmp.Or(m.Reason, string(m.State()))),
+		why: fmt.Sprintf("standby %s has been unusable for %s: %s", m.ID, k.age(later(m.HealthSince, m.PhaseSince)), cmp.Or(m.Reason, string(m.State()))),
 	}
 }
 
@@ -431,7 +324,7 @@ func (k *situation) runsOldRelease(m *Member) bool {
 	other := func(m *Member) bool {
 		return k.in.Status.Artifact != "" && m.Artifact != k.in.Status.Artifact || m.Revision != k.in.Status.Revision
 	}
-	return k.in.Spec.WriterPolicy == forestall.Multi && other(m) && !slices.ContainsFunc(k.active, other)
+	return k.multiWriter() && other(m) && !slices.ContainsFunc(k.active, other)
 }
 
 // outdatedStandby returns an unclaimed standby that runs an old release.
@@ -453,7 +346,7 @@ func (k *situation) replaceOutdated() proposal {
 			outdated++
 		}
 	}
-	why := fmt.Sprintf("%s runs release %s, but the active release is %s", m.Resource.ID, cmp.Or(m.Artifact, "unknown"), k.in.Status.Artifact)
+	why := fmt.Sprintf("%s runs release %s, but the active release is %s", m.ID, cmp.Or(m.Artifact, "unknown"), k.in.Status.Artifact)
 	if m.Artifact == k.in.Status.Artifact {
 		why = fmt.Sprintf("%s runs revision %d, but the active revision is %d", m.ID, m.Revision, k.in.Status.Revision)
 	}
@@ -467,7 +360,7 @@ func (k *situation) scaleDown() proposal {
 	m := k.surplus()
 	return proposal{
 		act: true, kind: forestall.Deprovision, dest: m,
-		why: fmt.Sprintf("the group has %d standbys and needs %d; %s has been kept for %s, and the score is below the clear threshold %d", len(k.standby), k.floor(), m.Resource.ID, k.age(later(m.PhaseSince, m.ReadyAt)), k.pol.Clear),
+		why: fmt.Sprintf("the group has %d standbys and needs %d; %s has been kept for %s, and the score is below the clear threshold %d", len(k.standby), k.floor(), m.ID, k.age(later(m.PhaseSince, m.ReadyAt)), k.pol.Clear),
 	}
 }
 
@@ -484,7 +377,7 @@ func (k *situation) expiredQuarantine() *Member {
 
 func (k *situation) retireSource() proposal {
 	m := k.expiredQuarantine()
-	return proposal{act: true, kind: forestall.Deprovision, dest: m, why: fmt.Sprintf("%s has been in quarantine for %s", m.Resource.ID, k.age(m.PhaseSince))}
+	return proposal{act: true, kind: forestall.Deprovision, dest: m, why: fmt.Sprintf("%s has been in quarantine for %s", m.ID, k.age(m.PhaseSince))}
 }
 
 // failbackDue reports whether the policy fails back automatically and the conditions for that
@@ -515,7 +408,7 @@ func (k *situation) failback() proposal {
 // automatic predictive moves depend on it.
 func (k *situation) drillDue() bool {
 	age := k.pol.DrillAge
-	needed := k.in.Spec.WriterPolicy == forestall.Multi || k.mayMovePredictively()
+	needed := k.multiWriter() || k.mayMovePredictively()
 	return age != nil && *age > 0 && len(k.standby) > 0 && needed &&
 		k.in.Now.Sub(k.in.Status.DrilledAt) > age.D()/2
 }
@@ -523,7 +416,7 @@ func (k *situation) drillDue() bool {
 // mayMovePredictively reports whether the single writer is fenceable and healthy, and a
 // prediction would move it automatically.
 func (k *situation) mayMovePredictively() bool {
-	return (k.source.Fenceable != "" || k.powerFence(k.source) != "") && k.stablyHealthy() &&
+	return k.fencing(k.source, nil).Automatic() && k.stablyHealthy() &&
 		k.pol.Prediction != "off" && k.autonomy(proposal{kind: forestall.Switchover}) == forestall.Auto
 }
 
@@ -544,7 +437,7 @@ func (k *situation) steady() proposal {
 	p.why = k.describeScore("activate", k.pol.Activate)
 	for _, m := range k.active {
 		if part := k.weightReduction(m); part >= 500 { // smaller reductions are normal
-			p.why += fmt.Sprintf("; routers reduced the weight of %[2]s by %[1]s %% because it performs worse than the other instances", pct(part), m.Resource.ID)
+			p.why += fmt.Sprintf("; routers reduced the weight of %[2]s by %[1]s %% because it performs worse than the other instances", pct(part), m.ID)
 		}
 	}
 	return p
@@ -562,15 +455,31 @@ func later(a, b time.Time) time.Time {
 func ids(ms []*Member) []forestall.ResourceID {
 	out := make([]forestall.ResourceID, len(ms))
 	for i, m := range ms {
-		out[i] = m.Resource.ID
+		out[i] = m.ID
 	}
 	return out
 }
 
-func names[T ~string](all []T) string {
-	out := make([]string, len(all))
-	for i, n := range all {
-		out[i] = string(n)
-	}
-	return strings.Join(out, ", ")
+func (k *situation) withoutInstance() bool { return k.source == nil }
+
+func (k *situation) needsPermanentStandby() bool {
+	return k.lacksPermanentStandby() && !k.riskNotFromHost() && !k.awaitsRejoin()
+}
+
+func (k *situation) ignoresRisk() bool      { return k.pol.Prediction == "off" && k.atRisk() }
+func (k *situation) unscored() bool         { return !k.scored(k.source) }
+func (k *situation) riskUnexplained() bool  { return k.atRisk() && k.cause() != forestall.CauseHost }
+func (k *situation) riskNeedsStandby() bool { return k.triggeredRules() != nil }
+
+func riskFrom(cause forestall.CauseClass) func(*situation) bool {
+	return func(k *situation) bool { return k.cause() == cause && k.atRisk() }
+}
+
+func (k *situation) hasOutdatedStandby() bool {
+	return k.outdatedStandby() != nil && k.stablyHealthy() && !k.unitMovesElsewhere()
+}
+
+// lacksStandbyAtHome reports whether a failback is due, but has no standby to switch to.
+func (k *situation) lacksStandbyAtHome() bool {
+	return k.failbackDue() && len(k.standbysIn(k.in.Spec.Home)) == 0
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/facts"
 )
 
 // ModelPredictions holds the predictions of all models for one active resource.
@@ -33,7 +34,7 @@ func PredictionsOf(s fsm.State, v View, groups []forestall.GroupID, now time.Tim
 			continue
 		}
 		g, _ := s.Group(r.Group)
-		p := newAssessment(r, g.Spec.WithDefaults().Policy, v, holds, now)
+		p := newAssessment(r, new(g.Spec.WithDefaults()), v, holds, now)
 		if by := p.predictions(); by != nil {
 			all = append(all, ModelPredictions{Resource: r, Policy: p.policy, By: by, Acting: p.score.Model, Why: p.score.Why, Horizon: p.score.LongHorizon})
 		}
@@ -45,7 +46,7 @@ func PredictionsOf(s fsm.State, v View, groups []forestall.GroupID, now time.Tim
 // the resource is not active, is not in the steady phase, is in maintenance, has no fresh
 // score, or has already failed.
 func (p *assessment) predictions() map[string]int {
-	failed := p.Health == forestall.HealthFailed || p.exited() || p.readOnly() || p.probesFailing()
+	failed := p.Health == forestall.HealthFailed || p.exited() || p.is().Process == facts.ReadOnly || p.probesFailing()
 	if !p.IsActive() || p.Phase != forestall.Steady || p.inMaintenance || failed || !p.scored() || p.score.Hard {
 		return nil
 	}

@@ -39,7 +39,7 @@ func (s Survey) displaced(l loss) displacement {
 			}
 			if p.feasible() {
 				all.placed[d.Group] = cmp.Or(all.placed[d.Group], p)
-			} else if _, alone := s.c.recovery(g, l); alone.feasible() {
+			} else if _, alone := s.c.recovery(g, l); alone != nil && alone.feasible() {
 				veto := p.checks[slices.IndexFunc(p.checks, func(g forestall.Guard) bool { return !g.OK && g.Name != guardHostReady })]
 				for _, e := range s.c.groupSnapshot(g).Places {
 					all.short[e.ID] = unprotected(veto.Name, fmt.Sprintf("the capacity does not suffice for all groups of %s; for %s, %s", l, d.Group, veto.Value), veto.Lifts)
@@ -76,17 +76,17 @@ func (s Survey) lostInstances(l loss) (lost map[forestall.GroupID]int, groups []
 	return lost, groups
 }
 
-// recovery returns where g would start again after l without a standby, or nil if it would not.
+// recovery returns where the planner would start g again after l once its standbys are used up. The
+// placement is nil if it would not.
 func (c *fleetTotals) recovery(g forestall.Group, l loss) (forestall.Decision, *placement) {
-	k, _ := l.detect(c.groupSnapshot(g))
-	switch can := k.in.Spec.Capabilities(); {
-	case can.HoldsData, k.fixedMembers(), g.Spec.Stopped(), k.pol.Autonomy == forestall.Observe:
-	case can.SharedStorage && !k.stateless():
-		return forestall.Decision{Operation: forestall.Failover, Source: k.source.ID}, k.restartElsewhere().place
-	case k.stateless(), len(k.standbyRules()) > 0:
-		return forestall.Decision{Operation: forestall.PreProvision, Destination: k.in.Status.NextID}, k.placeReplacement(k.standbyRules())
+	in := c.groupSnapshot(g)
+	in.Members = slices.DeleteFunc(in.Members, func(m Member) bool { return m.Role == forestall.RoleStandby })
+	k, _ := l.detect(in)
+	v := k.choose()
+	if v.Autonomy == forestall.Observe || k.can.FixedMembers {
+		return v.Decision, nil
 	}
-	return forestall.Decision{}, nil
+	return forestall.Decision{Operation: v.proposal.kind, Source: v.Source, Destination: v.Destination}, v.proposal.place
 }
 
 type hostKind struct {

@@ -3,6 +3,7 @@ package scheduler
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/forestall/forestall/api/forestall"
 )
@@ -11,7 +12,7 @@ import (
 // standby. It also reports problems that would leave the group unprotected once both exist, so
 // that the operator sees them when first applying the spec.
 func (k *situation) incomplete(reason string) forestall.Protection {
-	if k.fixedMembers() {
+	if k.can.FixedMembers {
 		return k.missingStandby(reason)
 	}
 	const guard = "destination-ready"
@@ -55,8 +56,8 @@ func (k *situation) incomplete(reason string) forestall.Protection {
 // provisioned returns a snapshot in which the group has a healthy active instance on
 // node, and as many of its permanent standbys as there are other connected hosts.
 func (k *situation) provisioned() (in Snapshot, node forestall.NodeID) {
-	in, can := k.in, k.in.Spec.Capabilities()
-	in.Members, in.Attempts, in.Status.Held = nil, nil, forestall.SyncSet{K: can.Sync.Standbys}
+	in, can := k.in, k.can
+	in.Members, in.Attempts, in.Status.Grants, in.Status.Held = nil, nil, nil, forestall.SyncSet{K: can.Sync.Standbys}
 	if k.source != nil {
 		node = k.source.Node
 	}
@@ -68,13 +69,7 @@ func (k *situation) provisioned() (in Snapshot, node forestall.NodeID) {
 			if n.ID != node && (!n.Connected || len(in.Status.Held.Members) >= k.floor()) {
 				continue
 			}
-			m := Member{
-				Resource: forestall.Resource{
-					ID: "the standby", Group: in.Spec.ID, Node: n.ID, Environment: p.ID,
-					Role: forestall.RoleStandby, Health: forestall.Healthy, Phase: forestall.Steady, Tier: forestall.Hot,
-				},
-				Seen: &Observation{Running: "yes", Ready: true, ReadyAt: in.Now, At: in.Now, Probed: 1, Passed: 1, PassingFrom: []forestall.NodeID{"peer 1", "peer 2"}},
-			}
+			m := readyStandby(forestall.Resource{ID: "the standby", Group: in.Spec.ID, Node: n.ID, Environment: p.ID}, in.Now)
 			if n.ID == node {
 				m.ID, m.Role = "the active instance", forestall.RoleWriter
 				if can.HoldsData || can.Fenceable && k.source == nil || k.source != nil && k.source.Fenceable != "" { // only a running writer's agent reports a problem
@@ -90,4 +85,17 @@ func (k *situation) provisioned() (in Snapshot, node forestall.NodeID) {
 		}
 	}
 	return in, node
+}
+
+// readyStandby returns r as a hot standby that works.
+func readyStandby(r forestall.Resource, now time.Time) Member {
+	r.Role, r.Health, r.Phase, r.Tier, r.Claim = forestall.RoleStandby, forestall.Healthy, forestall.Steady, forestall.Hot, ""
+	return working(Member{Resource: r}, now)
+}
+
+// working returns m with the reports of a resource that works.
+func working(m Member, now time.Time) Member {
+	m.Seen = &Observation{Running: "yes", Ready: true, ReadyAt: now, At: now, Probed: 1, Passed: 1, PassingFrom: []forestall.NodeID{"peer 1", "peer 2"}}
+	m.Score = &Score{Recent: make([]int, 32), At: now}
+	return m
 }

@@ -2,6 +2,7 @@ package scheduler
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"time"
 
@@ -26,7 +27,7 @@ func (l loss) covers(env forestall.EnvironmentID, node forestall.NodeID) bool {
 // applyTo returns a copy of in as it would be shortly after the loss: the probes of other nodes
 // fail, and the running operation has ended.
 func (l loss) applyTo(in Snapshot) Snapshot {
-	in.Status.Operation, in.Budgets.Reactive, in.Unit = nil, 0, nil
+	in.Status.Operation, in.Unit = nil, nil
 	in.Places = slices.Clone(in.Places)
 	var lostNodes []NodeInfo
 	for i := range in.Places {
@@ -52,7 +53,14 @@ func (l loss) applyTo(in Snapshot) Snapshot {
 	lost := func(id forestall.NodeID) bool {
 		return id == l.node || slices.ContainsFunc(lostNodes, func(n NodeInfo) bool { return n.ID == id })
 	}
-	in.Members = slices.DeleteFunc(slices.Clone(in.Members), func(m Member) bool { return l.covers(m.Environment, m.Node) && !m.IsActive() })
+	in.Members = slices.DeleteFunc(slices.Clone(in.Members), func(m Member) bool {
+		// A service waits only a few seconds for an instance that is not ready, and then replaces it.
+		givenUp := in.Status.FreshStart && m.Phase != forestall.Quarantine && (m.Phase == forestall.Provisioning || m.Health == forestall.HealthFailed)
+		if m.IsActive() { // the repair of an instance that has already failed elsewhere is a separate matter
+			return m.Health == forestall.HealthFailed && !l.covers(m.Environment, m.Node)
+		}
+		return givenUp || l.covers(m.Environment, m.Node)
+	})
 	for i := range in.Members {
 		m := &in.Members[i]
 		if m.Claim = ""; !l.covers(m.Environment, m.Node) {
@@ -93,10 +101,26 @@ func (l loss) detect(in Snapshot) (k *situation, missed forestall.Protection) {
 	in = l.applyTo(in)
 	k = newSituation(in)
 	for _, m := range k.active {
-		if p, blocked := k.undetected(m); blocked && l.covers(m.Environment, m.Node) {
-			missed = p
+		if l.covers(m.Environment, m.Node) {
+			missed = cmp.Or(k.undetected(m), missed)
 		}
 		m.Health = forestall.HealthFailed
 	}
 	return newSituation(in), missed
+}
+
+// undetected returns why the failure detector would miss the loss of m's host, or the zero value.
+func (k *situation) undetected(m *Member) forestall.Protection {
+	switch fails, ignored := failsAt(m, &k.in.Spec, k.in.Holds, k.in.Now); {
+	case fails:
+		return forestall.Protection{}
+	case ignored:
+		return unprotected("hold", fmt.Sprintf("%s is in maintenance, so failures are ignored", m.ID), "end the maintenance; see forestall automation status")
+	case len(m.Seen.FailingFrom) == 0:
+		return unprotected("observers", fmt.Sprintf("no other node reports probe results for %s, so the loss of %s would not be detected", m.ID, m.Node),
+			fmt.Sprintf("check that the group has a probe, and that another agent is connected, can reach %s and has the files that the probes need", m.Address))
+	}
+	have := len(m.Seen.FailingFrom) + len(m.Seen.Confirmed)
+	return unprotected("observers", fmt.Sprintf("only %d observers could confirm the loss of %s, and %d are required", have, m.Node, k.pol.OnFailure.Observers),
+		fmt.Sprintf("set policy.on_failure.observers: %d, or add an agent", have))
 }

@@ -106,3 +106,16 @@ func BenchmarkProtectionOf2000Groups(b *testing.B) {
 		}
 	}
 }
+
+func TestProtectionIgnoresTheRepairOfAnotherInstance(t *testing.T) {
+	in := base()
+	lowerScore(&in)
+	in.Spec.Policy.Autonomy, in.Spec.Instances = forestall.Recommend, 2
+	crashed := activeMember("shop-3", "east", 0)
+	crashed.Node, crashed.Health, crashed.Seen.Running = "east-2", forestall.HealthFailed, "no"
+	in.Members = append(in.Members, crashed)
+	in.Places[0].Nodes = append(in.Places[0].Nodes, NodeInfo{ID: "east-2", Slots: 4, Used: 1, Alive: true, Connected: true})
+	if p := planLoss(in, hostOf); p.State != forestall.ProtectedManually || p.target.Resource != "shop-2" {
+		t.Errorf("got %+v, want a manual failover to shop-2", p)
+	}
+}

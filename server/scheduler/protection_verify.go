@@ -8,16 +8,8 @@ import (
 	"strings"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/server/internal/facts"
 )
-
-// outcome is the planner's response to a loss, before its prerequisites are verified.
-type outcome struct {
-	forestall.Protection
-	lost   loss           // zero unless a takeover would follow
-	target TakeoverTarget // the node is empty if a provider must create it
-	env    forestall.EnvironmentID
-	placed bool // there is no standby, so the takeover competes for capacity
-}
 
 // verify returns the protection status of o, or withdraws it if a prerequisite is missing.
 func (s Survey) verify(in *Snapshot, o outcome) forestall.Protection {
@@ -52,7 +44,7 @@ func (s Survey) verifyDestination(in *Snapshot, o outcome) forestall.Protection 
 	k, p, node := newSituation(*in), o.Protection, o.target.Node
 	switch {
 	case p.State != forestall.Protected:
-	case o.target.Resource == "":
+	case o.replaced:
 		p.Reason = fmt.Sprintf("if %s is lost, the group is down until a replacement has started in %s; see forestall cost %s", o.lost, o.env, in.Spec.ID)
 	case o.placed:
 		p.Reason = takesOver(o.lost, restartedVM, node)
@@ -211,7 +203,7 @@ func (s Survey) quorumAfter(l loss) (lost string, unlocated bool) {
 		}
 	}
 	if len(inside) > 0 && left+unknown <= len(voters)/2 {
-		return fmt.Sprintf("the loss of %s includes %s and leaves %d of %d servers, which is no quorum", l, names(inside), left+unknown, len(voters)), false
+		return fmt.Sprintf("the loss of %s includes %s and leaves %d of %d servers, which is no quorum", l, facts.Names(inside), left+unknown, len(voters)), false
 	}
 	return "", unknown > 0 && left <= len(voters)/2
 }

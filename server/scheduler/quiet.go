@@ -5,6 +5,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/facts"
 )
 
 // Quiet reports whether the observations of a group require no action: every resource is
@@ -18,15 +19,13 @@ func Quiet(s fsm.State, v View, g forestall.Group, now time.Time) bool {
 	members, threshold := s.ResourcesOf(g.Spec.ID), lowestThreshold(g)
 	for _, r := range members {
 		score, seen := v.Scores[r.ID], v.Seen[r.ID]
-		runs := r.IsActive() || r.Tier == forestall.Hot
+		is, runs := facts.ConditionOf(&r, false, &seen, now), r.IsActive() || r.Tier == forestall.Hot
 		switch {
 		case g.Spec.Stopped():
 			return r.Stopped && seen.Running != "yes"
-		case r.Health != forestall.Healthy, r.Phase != forestall.Steady, !recent(seen.At, now):
+		case r.Health != forestall.Healthy, r.Phase != forestall.Steady, !is.Observed, is.Silent, showsFault(r, score, seen, threshold):
 			return false
-		case seen.Silent, showsFault(r, score, seen, threshold):
-			return false
-		case runs && (seen.Running != "yes" || !seen.Ready || !recent(score.At, now)):
+		case runs && (!is.Runs() || !is.Ready || !facts.Recent(score.At, now)):
 			return false
 		}
 	}
@@ -42,7 +41,7 @@ func OnlyLate(s fsm.State, v View, g forestall.Group, now time.Time) (late bool)
 		if showsFault(r, score, seen, threshold) {
 			return false
 		}
-		late = late || seen.Silent || seen.Running == "" || seen.Running == "unknown" || r.IsActive() && !recent(score.At, now)
+		late = late || seen.Silent || seen.Running == "" || seen.Running == "unknown" || r.IsActive() && !facts.Recent(score.At, now)
 	}
 	return late
 }

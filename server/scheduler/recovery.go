@@ -8,59 +8,28 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/facts"
 )
 
 // This file recovers a failed group that has no usable standby. It provisions a replacement
-// wherever one fits. If that is not possible either, it keeps restarting the instance.
-
-// ClassHung is the class of a decision to kill and restart an instance that does not respond.
-const ClassHung = "failed-hung"
-
-const (
-	// hungFor is how long a failed instance may stay unresponsive before it is killed. A
-	// database gets longer, because it then needs a crash recovery.
-	hungFor         = 10 * time.Second
-	databaseHungFor = 30 * time.Second
-	// outageDelayMax is the longest delay between two attempts to recover a group.
-	outageDelayMax = 30 * time.Second
-	// Back-off between restarts of an instance that keeps hanging. It grows beyond
-	// outageDelayMax, so that an instance that is only slow to start eventually gets enough
-	// time.
-	hangDelayFirst = 30 * time.Second
-	hangDelayMax   = 10 * time.Minute
-)
+// wherever one fits.
 
 // stateless reports whether a new instance may replace an active one without a standby rule.
 func (k *situation) stateless() bool {
-	return k.in.Status.FreshStart && k.in.Spec.WriterPolicy == forestall.Multi
-}
-
-// usable reports whether a failover could activate standby m now.
-func (k *situation) usable(m *Member) bool {
-	p := proposal{act: true, kind: forestall.Failover, source: k.source, dest: m}
-	return destinationReady(k, p).OK && destinationCapacity(k, p).OK && (k.holdOn(m) == nil || k.holdOn(k.source) != nil) && !k.failedToActivate(m)
-}
-
-// failedToActivate reports whether a recent failover to m failed. That is the only sign that a
-// stopped standby cannot start. It is false for databases, whose standby is chosen by its
-// data.
-func (k *situation) failedToActivate(m *Member) bool {
-	a := k.attempt(forestall.Failover)
-	return k.failed() && !k.in.Spec.Capabilities().HoldsData && slices.Contains(a.Destinations, m.Resource.ID) &&
-		a.EndedAt.After(k.source.HealthSince) && k.in.Now.Sub(a.EndedAt) < retryWithin
+	return k.in.Status.FreshStart && k.multiWriter()
 }
 
 // rebuildable reports whether a newly provisioned instance could replace a standby without
 // losing data.
 func (k *situation) rebuildable() bool {
-	return k.in.Status.FreshStart || k.in.Spec.WriterPolicy == forestall.Multi && !k.fixedMembers() && k.copySource().Health != forestall.HealthFailed
+	return k.in.Status.FreshStart || k.multiWriter() && !k.can.FixedMembers && k.copySource().Health != forestall.HealthFailed
 }
 
 // standbysUnusable reports whether no standby can take over, but a newly provisioned instance
-// could. A standby on a reporting node first gets evidenceTTL to pass its checks.
+// could. A standby on a reporting node first gets facts.EvidenceTTL to pass its checks.
 func (k *situation) standbysUnusable() bool {
 	return k.rebuildable() && !slices.ContainsFunc(k.standby, func(m *Member) bool {
-		settling := k.reporting(m) && k.in.Now.Sub(later(m.PhaseSince, k.source.HealthSince)) < evidenceTTL
+		settling := k.reporting(m) && k.in.Now.Sub(later(m.PhaseSince, k.source.HealthSince)) < facts.EvidenceTTL
 		return m.Claim != "" || settling || k.usable(m) || k.failsAlike(m)
 	})
 }
@@ -73,8 +42,8 @@ func (k *situation) hasSuccessor() bool {
 // failsAlike reports whether both m and the source run but fail their probes. They probably
 // share the cause, and so would a replacement.
 func (k *situation) failsAlike(m *Member) bool {
-	runs := func(m *Member) bool { return k.running(m) && !m.Seen.Silent && len(m.Seen.PassingFrom) == 0 }
-	return runs(k.source) && runs(m) && len(m.Seen.FailingFrom) > 0 && k.source.Seen.FailingSince.Sub(m.Seen.FailingSince) < 2*evidenceTTL
+	fails := func(is facts.Condition) bool { return is.Runs() && !is.Silent && is.Failing() }
+	return fails(k.condition(k.source)) && fails(k.condition(m)) && k.source.Seen.FailingSince.Sub(m.Seen.FailingSince) < 2*facts.EvidenceTTL
 }
 
 // reporting reports whether the agent of m is reporting on time.
@@ -86,21 +55,22 @@ func (k *situation) reporting(m *Member) bool {
 // absent reports whether m is a standby on a node that has stopped reporting, and should no
 // longer count. No node probes a stopped standby, so it never becomes Failed.
 func (k *situation) absent(m *Member) bool {
-	return m.Health == forestall.Unknown && !k.node(m).Connected && !k.in.Spec.Capabilities().HoldsData && !k.fixedMembers() &&
+	return m.Health == forestall.Unknown && !k.node(m).Connected && !k.can.HoldsData && !k.can.FixedMembers &&
 		k.in.Now.Sub(m.HealthSince) >= k.pol.HoldDown.D()
 }
 
 // replace provisions an instance to which the failed source can fail over.
 func (k *situation) replace() proposal {
 	p := proposal{kind: forestall.PreProvision, source: k.copySource(), why: k.failure() + "; no standby is ready"}
-	pending := slices.DeleteFunc(slices.Concat(k.unready, k.failedStandbys), func(m *Member) bool { return !k.recovering(m) })
-	pending = append(pending, k.provisioning...)
+	pending := append(k.returning(), k.provisioning...)
 	rules := k.standbyRules()
 	switch {
-	case k.in.Spec.Capabilities().HoldsData:
+	case k.can.FixedMembers:
+		return proposal{why: p.why + "; repair it, or list a working standby in the group spec"}
+	case k.can.HoldsData:
 		return proposal{why: p.why + k.databaseRemedy()}
 	case len(pending) > 0:
-		return proposal{why: p.why + " yet: " + names(ids(pending))}
+		return proposal{why: p.why + " yet: " + facts.Names(ids(pending))}
 	case len(rules) == 0 && !k.stateless() && p.source.Health == forestall.HealthFailed:
 		return proposal{why: p.why + ", and a new instance would lack its data; add a standby rule, or run forestall group standby add"}
 	case len(rules) == 0 && k.hung() && k.source.Restarts < k.pol.OnFailure.Restarts:
@@ -133,7 +103,7 @@ func (k *situation) unremovable(m *Member) bool {
 // a successor for the failed writer of g, or "".
 func ReplacementNode(s fsm.State, v View, g forestall.Group, lost forestall.NodeID, now time.Time) forestall.NodeID {
 	k := newSituation(NewSnapshot(s, v, g, now))
-	if !k.fixedMembers() {
+	if !k.can.FixedMembers {
 		if p := k.placeReplacement(k.standbyRules()); p.node != "" && p.node != lost && !p.vetoed() {
 			return p.node
 		}
@@ -158,7 +128,7 @@ func (k *situation) databaseRemedy() string {
 	case !k.node(k.source).Connected:
 		why += "bring " + string(k.source.Node) + " back" + k.absentSyncStandbys()
 	case erased != nil:
-		why += "a restart would erase the data on " + names(ids(erased)) + "; discard that data with forestall group standby remove"
+		why += "a restart would erase the data on " + facts.Names(ids(erased)) + "; discard that data with forestall group standby remove"
 	default:
 		why += "check its probes and network, or run forestall group restart " + string(k.in.Spec.ID)
 	}
@@ -166,7 +136,7 @@ func (k *situation) databaseRemedy() string {
 		why += ", or promote another copy with forestall group failover " + string(k.in.Spec.ID) + " --accept-data-loss"
 	}
 	if len(k.unpromotable) > 0 {
-		why += "; to use " + names(ids(k.unpromotable)) + ", first remove no_promotion and delay from the standby rule"
+		why += "; to use " + facts.Names(ids(k.unpromotable)) + ", first remove no_promotion and delay from the standby rule"
 	}
 	return why
 }
@@ -206,85 +176,4 @@ func (k *situation) mostPromising(options []*placement) *placement {
 		return 0
 	}
 	return slices.MinFunc(options, func(a, b *placement) int { return cmp.Compare(rank(a), rank(b)) })
-}
-
-// hung reports whether the failed source is running on a working node but does not respond
-// there, and may be killed without losing data.
-func (k *situation) hung() bool {
-	m, can := k.source, k.in.Spec.Capabilities()
-	if k.in.Status.LegacyRecovery || !k.failed() || can.Unmanaged || can.Volatile || k.isVM() || !k.reporting(m) || !k.observed(m) {
-		return false
-	}
-	if !m.Seen.unresponsive() {
-		return false
-	}
-	// A database that was restarted since it failed may be in a long crash recovery.
-	return !can.HoldsData || k.source.RestartedAt.Before(m.HealthSince)
-}
-
-// unresponsive reports whether the resource has not exited, but fails all its probes and shows
-// no other sign of working.
-func (s *Observation) unresponsive() bool {
-	return !s.Silent && s.Running != "no" && !s.ReadOnly && !s.Commits && len(s.PassingFrom) == 0 && len(s.FailingFrom) > 0
-}
-
-// restartDelay returns the back-off before the next restart of the failed source.
-func (k *situation) restartDelay() time.Duration {
-	n := k.source.Restarts
-	switch {
-	case !k.hung():
-		return min(retryAfter<<min(max(n-k.pol.OnFailure.Restarts, 0), 10), outageDelayMax)
-	case k.in.Spec.Capabilities().HoldsData:
-		return databaseHungFor
-	case k.source.RestartedAt.Before(k.source.HealthSince) && !slices.ContainsFunc(slices.Concat(k.standby, k.unready, k.failedStandbys), k.failsAlike):
-		return min(hungFor<<min(max(n-k.pol.OnFailure.Restarts, 0), 10), hangDelayMax)
-	}
-	return min(hangDelayFirst<<min(max(n-1, 0), 10), hangDelayMax)
-}
-
-// replacementBlocked reports whether neither a failover nor a replacement can start, for a reason that
-// would not also block a restart.
-func (k *situation) replacementBlocked() bool {
-	p := k.replace
-	switch {
-	case slices.ContainsFunc(k.standby, func(m *Member) bool { return k.in.Now.Sub(m.PhaseSince) < evidenceTTL }):
-		return false
-	case k.hasSuccessor():
-		p = k.failover
-	case k.fixedMembers():
-		return true
-	}
-	next := p()
-	return !next.act || slices.ContainsFunc(k.guardsFor(next), func(c check) bool {
-		g := c(k, next)
-		return !g.OK && !slices.Contains([]string{guardAutonomy, "operation", "unit", "budget-reactive"}, g.Name)
-	})
-}
-
-// lastResort reports whether a restart is the only way left to recover the source. It does not
-// interrupt the provisioning of a replacement.
-func (k *situation) lastResort() bool {
-	op := k.in.Status.Operation
-	return k.failed() && (op == nil || op.CreatedAt.Before(k.source.HealthSince)) && k.replacementBlocked()
-}
-
-// keepsCrashing reports whether a crashed service should be restarted beyond
-// on_failure.restarts, or despite on_failure.action. For a database, see irreplaceable.
-func (k *situation) keepsCrashing() bool {
-	return k.failed() && !k.in.Spec.Capabilities().Unmanaged && !k.in.Spec.Capabilities().HoldsData && k.exited(k.source) && k.reporting(k.source) &&
-		k.in.Now.Sub(k.source.RestartedAt) >= k.restartDelay() && k.lastResort()
-}
-
-func (k *situation) restartAgain() proposal {
-	return proposal{act: true, kind: forestall.Restart, source: k.source, why: k.failure() + "; nothing can replace it now"}
-}
-
-// mustBeKilled reports whether a hung source has failed to recover within the restart delay,
-// and cannot be replaced.
-func (k *situation) mustBeKilled() bool {
-	return k.hung() && k.in.Now.Sub(later(k.source.HealthSince, k.source.RestartedAt)) >= k.restartDelay() && k.lastResort()
-}
-
-func (k *situation) killAndRestart() proposal {
-	return proposal{act: true, kind: forestall.Restart, source: k.source, why: fmt.Sprintf("%s; it has not responded for %s, and nothing can replace it now", k.failure(), k.age(k.source.HealthSince))}
 }

@@ -63,7 +63,6 @@ func TestRecoveryActionForFailedGroup(t *testing.T) {
 		"hung for a moment":                   {[]change{hung(9 * time.Second), noRule}, " "},
 		"hung":                                {[]change{hung(10 * time.Second), noRule, host(0, "east-2")}, "restart "},
 		"slow start after a restart":          {[]change{hung(time.Minute), noRule, restarted(20 * time.Second)}, " "},
-		"hung before the version is raised":   {[]change{hung(time.Minute), noRule, func(in *Snapshot) { in.Status.LegacyRecovery = true }}, " "},
 		"works on its own host": {[]change{hung(time.Minute), noRule, func(in *Snapshot) {
 			in.Members[0].Seen.PassingFrom, in.Members[0].Seen.Isolated = []forestall.NodeID{"east-1"}, true
 		}}, " "},

@@ -13,7 +13,7 @@ import (
 // hung disk. The other members are sorted by failed attempts, so that one that cannot start
 // does not delay the rest.
 func (k *situation) rejoinOrder(waiting []*Member) []*Member {
-	if !k.in.Spec.Capabilities().HoldsData {
+	if !k.can.HoldsData {
 		return waiting
 	}
 	stale := slices.DeleteFunc(slices.Concat(k.standby, k.unpromotable), func(m *Member) bool { return m.StaleSince.IsZero() || m.Seen == nil || m.Seen.Ready })
@@ -37,13 +37,13 @@ func (k *situation) rejoinOrder(waiting []*Member) []*Member {
 // primary counts only until the new primary serves.
 func (k *situation) awaitsRejoin() bool {
 	stale := func(m *Member) bool { return !m.StaleSince.IsZero() && m.Tier == forestall.Hot && k.running(m) }
-	return k.in.Spec.Capabilities().HoldsData && (slices.ContainsFunc(k.standby, stale) || len(k.quarantined) > 0 && !k.mayDiscardData())
+	return k.can.HoldsData && (slices.ContainsFunc(k.standby, stale) || len(k.quarantined) > 0 && !k.mayDiscardData())
 }
 
 // requestsRejoin reports whether an operator wants an existing copy to become a standby again.
 func (k *situation) requestsRejoin() bool {
 	a := k.in.Asked
-	return a.Kind == forestall.PreProvision && a.Destination != "" && k.in.Spec.WriterPolicy != forestall.Multi && !k.fixedMembers()
+	return a.Kind == forestall.PreProvision && a.Destination != "" && !k.multiWriter() && !k.can.FixedMembers
 }
 
 // rejoinable checks the destination of a manual rejoin, which discards the writes that only that copy has.
@@ -51,8 +51,8 @@ func rejoinable(k *situation, p proposal) forestall.Guard {
 	const name, limit = "destination", "a former primary or an unready standby, and a primary that serves"
 	switch m := p.dest; {
 	case m == nil:
-		return guard(name, false, string(k.in.Asked.Destination)+" is not a resource of this group", limit, "specify one of the group's resources")
-	case k.source == nil || k.failed() || !k.mayDiscardData():
+		return k.notAMember(limit)
+	case k.source == nil, k.failed(), !k.mayDiscardData():
 		return guard(name, false, "the primary is not serving, so the data on "+string(m.ID)+" may be needed", limit, "repair the primary, or fail over")
 	case m.Phase == forestall.Quarantine && k.sharesHost(m):
 		return guard(name, false, string(m.Node)+" already has a copy of the data", limit, "add a new standby")
@@ -65,5 +65,5 @@ func rejoinable(k *situation, p proposal) forestall.Guard {
 // sharesHost reports whether a quarantined copy's node has the primary or a standby. As a standby,
 // it would count as protection although it fails together with that copy.
 func (k *situation) sharesHost(m *Member) bool {
-	return k.hasCopy(m.Node) || k.in.Spec.Capabilities().HoldsData && m.Node == k.source.Node
+	return k.hasCopy(m.Node) || k.can.HoldsData && m.Node == k.source.Node
 }

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
-	"github.com/forestall/forestall/server/fsm"
 )
 
 const (
@@ -138,7 +137,7 @@ func (k *situation) lacksRoom(n NodeInfo) int {
 }
 
 func (k *situation) replicates() bool {
-	return k.in.Spec.Capabilities().HoldsData || k.in.Spec.Kind == forestall.Database
+	return k.can.HoldsData || k.in.Spec.Kind == forestall.Database
 }
 
 // horizon returns how far ahead the source's score predicts.
@@ -176,7 +175,7 @@ func size(bytes int64) string {
 // provisions a standby or moves because of the source's own risk.
 func (k *situation) remedyGuardFor(p proposal) (forestall.Guard, string) {
 	switch {
-	case !p.predictive || p.forGroup != "" || p.elective || p.kind == forestall.Failback:
+	case !p.forOwnRisk():
 	case p.place != nil:
 		return k.remedyGuard(p.place.node, nil)
 	case p.dest != nil:
@@ -185,12 +184,10 @@ func (k *situation) remedyGuardFor(p proposal) (forestall.Guard, string) {
 	return forestall.Guard{}, ""
 }
 
-// moveRemovesRisk is the "remedy" guard for a move. It passes if it does not apply.
+// moveRemovesRisk is the "remedy" guard for a move. It applies only if the score names a risk.
 func moveRemovesRisk(k *situation, p proposal) forestall.Guard {
-	if g, series := k.remedyGuardFor(p); series != "" {
-		return g
-	}
-	return guard(guardRemedy, true, "not required", "", "")
+	g, _ := k.remedyGuardFor(p)
+	return g
 }
 
 // placeForRisk is the placement of a predictive standby. A leak needs only a new process, so if
@@ -216,7 +213,7 @@ func (k *situation) placeForRisk(rules []forestall.StandbyRule) *placement {
 // newProcessSuffices reports whether the largest risk is a leak, no risk comes from the host,
 // and the planner can start another process.
 func (k *situation) newProcessSuffices(risks []Risk) bool {
-	return len(risks) != 0 && !k.fixedMembers() && !k.isVM() &&
+	return len(risks) != 0 && !k.can.FixedMembers && !k.isVM() &&
 		!slices.ContainsFunc(risks, func(r Risk) bool { return forestall.BlamesHost(r.Series) }) && risks[0].isLeak()
 }
 
@@ -227,7 +224,7 @@ func (k *situation) explainRemedy(p *proposal, d *forestall.Decision) {
 	if p.kind == forestall.Remedy {
 		d.Signal = p.signal
 	}
-	if !p.act || !p.predictive || p.forGroup != "" || p.elective || p.kind == forestall.Failback {
+	if !p.act || !p.forOwnRisk() {
 		return
 	}
 	g, series := k.remedyGuardFor(*p)
@@ -235,31 +232,9 @@ func (k *situation) explainRemedy(p *proposal, d *forestall.Decision) {
 		p.why += "; this should help because " + g.Value
 	}
 	p.why += k.commandStatus()
-	if k.in.Status.Remedies && k.source.Score != nil {
+	if k.source.Score != nil {
 		if d.Horizon = k.source.Score.LongHorizon; p.kind != forestall.PreProvision {
 			d.Signal = series
 		}
 	}
-}
-
-// WouldCure returns the "remedy" guard as it would be for a standby or move of a resource, if
-// a long-term forecast for series called for one now. The forecast ends after left.
-func WouldCure(s fsm.State, v View, g forestall.Group, id forestall.ResourceID, series string, left time.Duration, now time.Time) forestall.Guard {
-	k := newSituation(NewSnapshot(s, v, g, now))
-	i := slices.IndexFunc(k.active, func(m *Member) bool { return m.ID == id })
-	if i < 0 {
-		return moveRemovesRisk(k, proposal{})
-	}
-	k.source = k.active[i]
-	k.source.Score = &Score{
-		Disk: v.Scores[id].Disk, LongHorizon: forestall.Duration(max(left, time.Second)),
-		Risks: []Risk{{Series: series, Permille: 1000, Cause: forestall.CauseHost}},
-	}
-	p := proposal{predictive: true, dest: k.bestStandby(forestall.Switchover, k.source), place: &placement{}}
-	if rules := k.standbyRules(); p.dest != nil {
-		p.place = nil
-	} else if len(rules) > 0 {
-		p.place = k.placeBy(rules, true)
-	}
-	return moveRemovesRisk(k, p)
 }

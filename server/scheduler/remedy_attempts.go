@@ -80,7 +80,7 @@ func evaluateRemedies(s fsm.State, v View, g forestall.Group, now time.Time) (al
 			continue
 		}
 		r, exists := s.Resource(a.Resource)
-		p := newAssessment(r, g.Spec.WithDefaults().Policy, v, nil, now)
+		p := newAssessment(r, new(g.Spec.WithDefaults()), v, nil, now)
 		result, reason := forestall.RemedyUnknown, string(a.Resource)+" was removed"
 		if exists {
 			result, reason = p.evaluateRemedy(a)

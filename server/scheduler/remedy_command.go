@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/server/internal/facts"
 )
 
 // ClassRemedyWait is the class of a decision to wait for the effect of a remedy command.
@@ -15,16 +16,23 @@ const ClassRemedyWait = "remedy-wait"
 // command. It is added to the time needed to provision a standby and move.
 const commandMargin = time.Minute
 
-// withCommands inserts the rules for remedy commands before the first predictive rule.
-func (k *situation) withCommands(rules []rule) []rule {
-	if len(k.in.Spec.Remedies) == 0 && !k.runsCommand() {
-		return rules
+// commandFirst reports whether a remedy command, or the wait for one, comes before a standby or a move.
+func (k *situation) commandFirst() bool {
+	return k.source != nil && (k.awaitsCommand() || k.awaitedEffect() != nil || k.triesCommand())
+}
+
+func (k *situation) runCommand() (p proposal) {
+	switch {
+	case k.awaitsCommand():
+		p = k.awaitOperation()
+		p.class = classOperationRunning
+	case k.awaitedEffect() != nil:
+		p = k.awaitEffect()
+		p.class = ClassRemedyWait
+	default:
+		p = k.command()
 	}
-	return slices.Insert(rules, slices.IndexFunc(rules, func(r rule) bool { return r.class == "risk-migrate" || r.class == "prediction-off" }),
-		rule{"operation-running", false, (*situation).awaitsCommand, (*situation).awaitOperation},
-		rule{ClassRemedyWait, false, func(k *situation) bool { return k.awaitedEffect() != nil }, (*situation).awaitEffect},
-		rule{"remedy", false, (*situation).triesCommand, (*situation).command},
-	)
+	return p
 }
 
 func (k *situation) runsCommand() bool {
@@ -69,7 +77,7 @@ func (k *situation) outOfTime(since time.Time) bool {
 // source's risk, or nil.
 func (k *situation) awaitedEffect() *forestall.RemedyAttempt {
 	for i, a := range k.in.Remedies {
-		settling := a.Remedy == forestall.RemedyCommand && a.Result == forestall.RemedyPending && k.in.Now.Sub(a.At) <= settleTime(k.pol)+evidenceTTL
+		settling := a.Remedy == forestall.RemedyCommand && a.Result == forestall.RemedyPending && k.in.Now.Sub(a.At) <= settleTime(k.pol)+facts.EvidenceTTL
 		if settling && !k.failed() && k.atRisk() && k.treats(a.Resource, a.Signal) && !k.outOfTime(a.At) {
 			return &k.in.Remedies[i]
 		}
@@ -139,7 +147,7 @@ func (k *situation) triesCommand() bool {
 		other = k.evacuate()
 	}
 	d := k.evaluate("", other)
-	return d.Operation == "" && (starts || !k.moveDue() || d.Class == "")
+	return d.Operation == "" && (starts || !k.moveDue() || !d.allowed)
 }
 
 // commandStatus explains why the first remedy command that matches a current risk is not
@@ -200,7 +208,7 @@ func commandValid(k *situation, p proposal) forestall.Guard {
 	case signals == nil:
 		return guard(guardRemedy, false, "the group spec has no remedies", limit, "add a command under remedies")
 	case !slices.Contains(signals, p.signal):
-		return guard(guardRemedy, false, "the group has commands for "+names(signals), limit, "specify one of these signals")
+		return guard(guardRemedy, false, "the group has commands for "+facts.Names(signals), limit, "specify one of these signals")
 	case m == nil || m.Health == forestall.HealthFailed || m.Phase != forestall.Steady:
 		return guard(guardRemedy, false, "there is no such active instance or standby, or it has failed", limit, "specify another resource")
 	}

@@ -14,7 +14,6 @@ const gib = 1 << 30
 // atRisk returns the base snapshot with a risk that predicts a failure in ten minutes.
 func atRisk(series string, changes ...func(*Snapshot)) Snapshot {
 	in := base()
-	in.Status.Remedies = true
 	s := in.Members[0].Score
 	s.Risks, s.LowerMS, s.MedianMS = []Risk{{Series: series, Permille: 860, Cause: forestall.CauseHost}}, 600_000, 700_000
 	s.Disk = Disk{Size: 100 * gib, Free: 2 * gib, Growing: true}

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/server/internal/facts"
 )
 
 // rejoinTries is the number of consecutive failed attempts to restart a standby on its own
@@ -16,7 +17,7 @@ func (k *situation) failedRejoins(m *Member) int {
 	a := k.attempt(forestall.PreProvision)
 	failures := a.Failures
 	for _, id := range a.Destinations {
-		if id != m.Resource.ID {
+		if id != m.ID {
 			failures--
 		}
 	}
@@ -45,13 +46,13 @@ func (k *situation) failuresOnNodeOf(p proposal) int {
 // repairable reports whether m should be restarted on its own data instead of replaced. A rejoin
 // does not restart a service that is running, so it cannot repair one that fails its probes.
 func (k *situation) repairable(m *Member) bool {
-	return k.in.Spec.WriterPolicy != forestall.Multi && k.failedRejoins(m) < rejoinTries && !k.hungStandby(m)
+	return !k.multiWriter() && k.failedRejoins(m) < rejoinTries && !k.hungStandby(m)
 }
 
 // hungStandby reports whether m is a failed instance of a service that runs, but fails its probes
 // on its own node.
 func (k *situation) hungStandby(m *Member) bool {
-	return !k.in.Spec.Capabilities().HoldsData && m.Health == forestall.HealthFailed && k.running(m) && slices.Contains(m.Seen.FailingFrom, m.Node)
+	return !k.can.HoldsData && m.Health == forestall.HealthFailed && k.running(m) && slices.Contains(m.Seen.FailingFrom, m.Node)
 }
 
 // partitioned reports whether a rejoin of m should wait because its node cannot reach the
@@ -60,15 +61,15 @@ func (k *situation) hungStandby(m *Member) bool {
 // data.
 func (k *situation) partitioned(m *Member) bool {
 	reconnects := m.Role == forestall.RoleStandby && m.Health != forestall.HealthFailed && m.StaleSince.IsZero() && k.running(m)
-	return k.in.Spec.Capabilities().HoldsData && k.source != nil && k.observed(k.source) && slices.Contains(k.source.Seen.FailingFrom, m.Node) &&
+	return k.can.HoldsData && k.source != nil && k.observed(k.source) && slices.Contains(k.source.Seen.FailingFrom, m.Node) &&
 		(reconnects || k.failedRejoins(m) > 0)
 }
 
 // recovering reports whether a failed or unready standby is expected back, so that no
 // replacement is provisioned yet.
 func (k *situation) recovering(m *Member) bool {
-	can := k.in.Spec.Capabilities()
-	connected, lately := k.node(m).Connected, k.in.Now.Sub(later(m.HealthSince, m.PhaseSince)) < k.pol.HoldDown.D()
+	can := k.can
+	connected, lately := k.node(m).Connected, k.unchangedFor(m) < k.pol.HoldDown.D()
 	switch {
 	case can.HoldsData && !connected: // the host may be rebooting, but blocked commits cannot wait for it
 		return lately && (can.Sync.Degrades || k.syncCandidates() >= can.Sync.Standbys)
@@ -77,20 +78,20 @@ func (k *situation) recovering(m *Member) bool {
 	case m.Role == forestall.RoleStandby && k.repairable(m) && !k.partitioned(m) && !k.failed():
 		return true
 	case k.failed() && k.rebuildable():
-		return k.failsAlike(m) || k.in.Now.Sub(m.PhaseSince) < evidenceTTL
+		return k.failsAlike(m) || k.in.Now.Sub(m.PhaseSince) < facts.EvidenceTTL
 	case m.Phase == forestall.Provisioning:
 		return lately && (k.repairable(m) || !k.commitsBlocked())
 	}
 	// If the standby is running but fails its probes, a replacement would probably fail them
 	// too.
-	shared := k.source != nil && k.running(k.source) && (k.failed() || k.in.Now.Sub(k.source.HealthSince) < evidenceTTL)
+	shared := k.source != nil && k.running(k.source) && (k.failed() || k.in.Now.Sub(k.source.HealthSince) < facts.EvidenceTTL)
 	return k.running(m) && !m.Seen.Silent && (lately || shared)
 }
 
 // occupied reports whether a node holds a copy of the group's data that is out of service
 // and must be repaired or removed before another copy is placed there.
 func (k *situation) occupied(n forestall.NodeID) bool {
-	return k.in.Spec.Capabilities().HoldsData && slices.ContainsFunc(slices.Concat(k.unready, k.failedStandbys, k.quarantined), func(m *Member) bool {
+	return k.can.HoldsData && slices.ContainsFunc(slices.Concat(k.unready, k.failedStandbys, k.quarantined), func(m *Member) bool {
 		return m.Node == n && (m.Phase != forestall.Quarantine || k.in.Asked == nil && k.repairable(m))
 	})
 }
@@ -117,7 +118,7 @@ func (k *situation) overflow() *Member {
 // mayNeedQuarantinedData reports whether a database lacks a healthy, serving primary or a
 // standby.
 func (k *situation) mayNeedQuarantinedData() bool {
-	return k.in.Spec.Capabilities().HoldsData && (!k.stablyHealthy() || !k.mayDiscardData() || len(k.standby) == 0)
+	return k.can.HoldsData && (!k.stablyHealthy() || !k.mayDiscardData() || len(k.standby) == 0)
 }
 
 func (k *situation) trimQuarantine() proposal {
@@ -131,7 +132,7 @@ func (k *situation) trimQuarantine() proposal {
 // slot in a full environment. Freeing the slot for any group's standby matters more than
 // keeping the instance for investigation. The same applies to a disposable instance.
 func (k *situation) slotBlocker() *Member {
-	if k.in.Spec.WriterPolicy != forestall.Multi || k.source == nil || k.source.Health != forestall.Healthy {
+	if !k.multiWriter() || k.source == nil || k.source.Health != forestall.Healthy {
 		return nil
 	}
 	for _, m := range k.quarantined {

@@ -41,7 +41,7 @@ func StartRequested(d forestall.Decision, a Request, id forestall.OperationID, s
 	if op.BaselineNode = d.BaselineNode; d.BaselineNode != "" {
 		op.Baseline = d.Destination + "-base" // unused, because the destination's ID is unused
 	}
-	if op.Kind == forestall.Failover && s.Has(fsm.Availability) {
+	if op.Kind == forestall.Failover {
 		op.Manual = &forestall.ManualFailover{AcceptDataLoss: a.AcceptDataLoss, Target: a.Destination, PoweredOff: a.PoweredOff}
 	}
 	if a.AcceptDataLoss {
@@ -64,18 +64,22 @@ func Binding(d forestall.Decision) *forestall.Guard {
 	return nil
 }
 
-// markOverridden records on each failing guard which operator overrode it, and appends the
-// list of those guards to why.
-func (k *situation) markOverridden(why string, all []forestall.Guard) string {
-	for i := range all {
-		if !all[i].OK {
-			all[i].Lifts = fmt.Sprintf("overridden by %s: %s", k.in.Asked.By, k.in.Asked.Reason)
+// markOverridden notes the operator's override on each failing guard that allows one. If the request is
+// allowed, it returns their list as a suffix for the reason.
+func (k *situation) markOverridden(all []forestall.Guard, allowed bool) string {
+	note := "no action needed: a manual operation overrides this guard"
+	if allowed {
+		note = fmt.Sprintf("overridden by %s: %s", k.in.Asked.By, k.in.Asked.Reason)
+	}
+	for i, g := range all {
+		if !g.OK && overridable(g.Name) {
+			all[i].Lifts = note
 		}
 	}
-	if o := describeOverrides(all); o != "" {
-		why += "; " + o
+	if o := describeOverrides(all); o != "" && allowed {
+		return "; " + o
 	}
-	return why
+	return ""
 }
 
 // describeOverrides lists the failing guards that an operator can override, or returns "".
@@ -102,50 +106,6 @@ func overridable(name string) bool {
 	return false
 }
 
-// requestGuards returns the guards of a manual operation. They are those of the automatic
-// operation, minus the guards that only decide whether to act automatically.
-func (k *situation) requestGuards(p proposal) []check {
-	switch p.kind {
-	case forestall.Switchover, forestall.Failback:
-		return []check{operation, writerPolicy, sourceValid, standbyValid, syncStandbysRemain, coolDown, hold, storm, destinationReady, destinationCapacity, destinationHoldDown, destinationMinimum}
-	case forestall.Failover:
-		return []check{operation, sourceValid, promotable, destinationCapacity, fenceable, lossless, hold, destinationReady}
-	case forestall.Restart:
-		return []check{operation, sourceValid, keepsStandbyData, stillFailing, hold}
-	case forestall.RollingRestart:
-		return []check{operation, allRunning, hold}
-	case forestall.RestoreBackup:
-		return []check{operation, restorable, hold}
-	case forestall.Remedy:
-		return []check{operation, commandValid, hold}
-	case forestall.Drill:
-		return []check{operation, standbyValid, hold, allHealthy, destinationReady, destinationCapacity, destinationHoldDown}
-	case forestall.Deprovision:
-		return []check{operation, removalTargetValid, hold}
-	case forestall.PreProvision, forestall.Rollout:
-		all := []check{operation, environmentChosen, hold}
-		if k.in.Asked.Destination != "" {
-			all[1] = rollbackTargetValid
-		}
-		if k.requestsRejoin() {
-			all[1] = rejoinable
-		}
-		if p.kind == forestall.Rollout {
-			all = append([]check{rolloutSupported, sourceValid, releaseDiffers, coolDown, storm}, all...)
-		}
-		for _, at := range []*placement{p.place, p.baseline} {
-			if at == nil {
-				continue
-			}
-			for _, g := range at.checks {
-				all = append(all, func(*situation, proposal) forestall.Guard { return g })
-			}
-		}
-		return all
-	}
-	return []check{operation, hold}
-}
-
 // requestedProposal turns the operator's request into a proposal. Omitted fields get the
 // values that the planner would choose.
 func (k *situation) requestedProposal() proposal {
@@ -155,12 +115,7 @@ func (k *situation) requestedProposal() proposal {
 		if id == "" {
 			return otherwise
 		}
-		for i := range k.in.Members {
-			if k.in.Members[i].Resource.ID == id {
-				return &k.in.Members[i]
-			}
-		}
-		return nil
+		return k.member(id)
 	}
 	switch a.Kind {
 	case forestall.Switchover, forestall.Migrate:
@@ -188,7 +143,7 @@ func (k *situation) requestedProposal() proposal {
 	case forestall.Deprovision:
 		p.dest = find(a.Destination, nil)
 	case forestall.PreProvision:
-		if k.fixedMembers() {
+		if k.can.FixedMembers {
 			next := k.adoptMember()
 			p.dest, p.place = next.dest, next.place
 			break
@@ -217,12 +172,8 @@ func (k *situation) requestedProposal() proposal {
 // placeRequested places a standby that an operator requested: in env if it is set, otherwise
 // according to the standby rules. A group's first resource goes to its home environment.
 func (k *situation) placeRequested(env forestall.EnvironmentID) *placement {
-	var rules []forestall.StandbyRule
-	tier := k.defaultTier()
+	rules, tier := k.standbyRules(), k.defaultTier()
 	for _, r := range k.in.Spec.Standbys {
-		if k.matchesKind(r) {
-			rules = append(rules, r)
-		}
 		if r.Environment == env {
 			tier = r.Tier
 		}
@@ -233,7 +184,7 @@ func (k *situation) placeRequested(env forestall.EnvironmentID) *placement {
 		return k.placeHome()
 	case len(missing) > 0 && k.source != nil:
 		return k.placeMissing(missing)
-	case env == "" && rules == nil:
+	case env == "" && len(rules) == 0:
 		return nil
 	case env == "":
 		return k.placeBy(rules, false)
@@ -310,12 +261,12 @@ func sourceValid(k *situation, p proposal) forestall.Guard {
 	if p.kind == forestall.Migrate && k.suspended(m) {
 		return guard("source", true, fmt.Sprintf("%s is paused, and stays paused", m.ID), limit, "")
 	}
-	if vm := cmp.Or(m, k.source); vm != nil && p.kind == forestall.Migrate && k.pauseOf(vm) != "" { // a failover would discard its memory
+	if vm := cmp.Or(m, k.source); p.kind == forestall.Migrate && k.condition(vm).Paused != "" { // a failover would discard its memory
 		return guard("source", false, fmt.Sprintf("%s is paused", vm.ID), "a running VM", fmt.Sprintf("run virsh resume %s on %s", vm.VM.Domain, vm.Node))
 	}
 	switch {
 	case m != nil && k.manual(p):
-		return guard("source", m.IsActive() || k.interrupted() != nil, fmt.Sprintf("%s is %s", m.Resource.ID, m.State()), "an active instance", "omit --from")
+		return guard("source", m.IsActive() || k.interrupted() != nil, fmt.Sprintf("%s is %s", m.ID, m.State()), "an active instance", "omit --from")
 	case m == nil && len(k.active) == 0:
 		return guard("source", p.kind == forestall.Failover, "the group has no active instance", limit, "promote a standby with forestall group failover")
 	case m == nil && k.in.Asked.Source != "":
@@ -323,7 +274,7 @@ func sourceValid(k *situation, p proposal) forestall.Guard {
 	case m == nil:
 		return guard("source", false, "no active instance is in the required state", limit, lifts)
 	}
-	return guard("source", m.IsActive() && (m.Health == forestall.HealthFailed) == wantFailed, fmt.Sprintf("%s is %s", m.Resource.ID, m.State()), limit, lifts)
+	return guard("source", m.IsActive() && (m.Health == forestall.HealthFailed) == wantFailed, fmt.Sprintf("%s is %s", m.ID, m.State()), limit, lifts)
 }
 
 // rolloutSupported requires a multi-writer group, because two releases serve at the same time
@@ -346,7 +297,7 @@ func releaseDiffers(k *situation, p proposal) forestall.Guard {
 	case m == nil || asked == "" || m.Artifact != asked: // a rollback names a quarantined instance instead of a release
 		return guard("release", true, k.in.Status.Artifact, limit, "")
 	}
-	return guard("release", false, fmt.Sprintf("%s already runs this release", m.Resource.ID), limit, "specify a different release; to move this one to another host, run forestall group switchover "+string(k.in.Spec.ID))
+	return guard("release", false, fmt.Sprintf("%s already runs this release", m.ID), limit, "specify a different release; to move this one to another host, run forestall group switchover "+string(k.in.Spec.ID))
 }
 
 // rollbackTargetValid checks that the instance of the previous release is still in quarantine
@@ -357,36 +308,38 @@ func rollbackTargetValid(k *situation, p proposal) forestall.Guard {
 	case m == nil:
 		return guard("destination", false, string(k.in.Asked.Destination)+" is not a resource of this group", limit, lifts)
 	case m.Claim != "":
-		return guard("destination", false, fmt.Sprintf("%s is in use by operation %s", m.Resource.ID, m.Claim), limit, "wait for the end of "+string(m.Claim))
+		return guard("destination", false, fmt.Sprintf("%s is in use by operation %s", m.ID, m.Claim), limit, "wait for the end of "+string(m.Claim))
 	}
-	return guard("destination", m.Phase == forestall.Quarantine && m.Health == forestall.Healthy, fmt.Sprintf("%s is %s/%s", m.Resource.ID, m.Phase, m.Health), limit, lifts)
+	return guard("destination", m.Phase == forestall.Quarantine && m.Health == forestall.Healthy, fmt.Sprintf("%s is %s/%s", m.ID, m.Phase, m.Health), limit, lifts)
 }
 
+// standbyValid checks that an operator has chosen a standby that may be promoted.
 func standbyValid(k *situation, p proposal) forestall.Guard {
-	m, limit := p.dest, "a working standby that no other operation is using"
+	const limit = "a working standby that no other operation is using"
 	lifts := "forestall group standby add " + string(k.in.Spec.ID)
 	if p.kind == forestall.Failback {
 		lifts += " --environment " + string(k.in.Spec.Home)
 	}
+	m, eligible := p.dest, k.takeover(p).Eligible
 	switch {
 	case m == nil && k.in.Asked.Destination != "":
-		return guard("destination", false, string(k.in.Asked.Destination)+" is not a resource of this group", limit, "specify one of the group's resources")
+		return k.notAMember(limit)
 	case m == nil && len(k.unpromotable) > 0 && len(k.standby) == 0:
 		return excludedFromPromotion(k.unpromotable[0])
 	case m == nil:
-		return guard("destination", false, "there is no standby", limit, lifts)
 	case m.Standby.NoPromotion:
 		return excludedFromPromotion(m)
-	case m.Claim != "" && !k.claimYields(m, p):
-		return guard("destination", false, fmt.Sprintf("%s is in use by operation %s", m.Resource.ID, m.Claim), limit, "wait for the end of "+string(m.Claim))
+	case m.Claim != "":
+		lifts = "wait for the end of " + string(m.Claim)
+	case eligible.OK && isPlannedMove(p.kind) && m.Health == forestall.Unknown:
+		eligible.OK, lifts = false, "wait until the standby is healthy"
 	}
-	ok := m.Role == forestall.RoleStandby && m.Phase == forestall.Steady && m.Health != forestall.HealthFailed
-	planned := p.kind == forestall.Switchover || p.kind == forestall.Failback
-	unverified := m.Health == forestall.Unknown || k.in.Status.Legacy && m.Health != forestall.Healthy
-	if ok && planned && unverified {
-		ok, lifts = false, "wait until the standby is healthy"
-	}
-	return guard("destination", ok, fmt.Sprintf("%s is %s", m.Resource.ID, m.State()), limit, lifts)
+	return guard("destination", eligible.OK, eligible.Why, limit, lifts)
+}
+
+// notAMember is the failing "destination" guard for a request that names an unknown resource.
+func (k *situation) notAMember(limit string) forestall.Guard {
+	return guard("destination", false, string(k.in.Asked.Destination)+" is not a resource of this group", limit, "specify one of the group's resources")
 }
 
 func removalTargetValid(k *situation, p proposal) forestall.Guard {
@@ -395,15 +348,21 @@ func removalTargetValid(k *situation, p proposal) forestall.Guard {
 	case k.in.Asked.Destination == "":
 		return guard("destination", false, "no resource was specified", limit, "specify the standby to remove")
 	case m == nil:
-		return guard("destination", false, string(k.in.Asked.Destination)+" is not a resource of this group", limit, "specify one of the group's resources")
+		return k.notAMember(limit)
 	case m.Claim != "":
-		return guard("destination", false, fmt.Sprintf("%s is in use by operation %s", m.Resource.ID, m.Claim), limit, "wait for the end of "+string(m.Claim))
+		return guard("destination", false, fmt.Sprintf("%s is in use by operation %s", m.ID, m.Claim), limit, "wait for the end of "+string(m.Claim))
 	}
-	return guard("destination", !m.IsActive() && m.Phase != forestall.Activating, fmt.Sprintf("%s is %s", m.Resource.ID, m.State()), limit, "first run forestall group switchover "+string(k.in.Spec.ID))
+	return guard("destination", !m.IsActive() && m.Phase != forestall.Activating, fmt.Sprintf("%s is %s", m.ID, m.State()), limit, "first run forestall group switchover "+string(k.in.Spec.ID))
 }
 
-func environmentChosen(_ *situation, p proposal) forestall.Guard {
-	if p.place == nil && p.dest == nil {
+// targetValid checks where an operator wants a standby or a new release.
+func targetValid(k *situation, p proposal) forestall.Guard {
+	switch {
+	case k.requestsRejoin():
+		return rejoinable(k, p)
+	case k.in.Asked.Destination != "":
+		return rollbackTargetValid(k, p)
+	case p.place == nil && p.dest == nil:
 		return guard("environment", false, "the group spec has no standby rule", "an environment", "pass --environment")
 	}
 	return guard("environment", true, string(target(p)), "an environment", "")

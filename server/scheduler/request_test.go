@@ -89,8 +89,7 @@ func TestManualOperationGuards(t *testing.T) {
 		{move, failback, func(*Snapshot) {}, "destination", ""}, // no standby at home
 
 		{failover, failover, func(*Snapshot) {}, "", ""},
-		{move, failover, func(*Snapshot) {}, "", ""}, // the source is healthy
-		{move, failover, func(in *Snapshot) { in.Status.Legacy = true }, "source", ""},
+		{move, failover, func(*Snapshot) {}, "", ""},       // the source is healthy
 		{failover, move, func(*Snapshot) {}, "source", ""}, // the source has failed
 		{failover, failover, func(in *Snapshot) { in.Members = in.Members[1:] }, "", ""},
 		{failover, failover, func(in *Snapshot) { source(in).Seen = nil }, "", ""},

@@ -22,6 +22,6 @@ func (p *placement) noteRisk(eligible []NodeInfo) {
 	if i := slices.IndexFunc(eligible, func(n NodeInfo) bool { return n.ID == p.node && n.Risk > 0 }); i >= 0 {
 		p.risky, p.why = true, fmt.Sprintf("%s has node score %d, but no safer node is available", p.node, eligible[i].Risk)
 	} else if i := slices.IndexFunc(eligible, func(n NodeInfo) bool { return n.Risk > 0 }); i >= 0 {
-		p.why = fmt.Sprintf("avoiding %s, which has node score %d", eligible[i].ID, eligible[i].Risk)
+		p.avoided, p.why = eligible[i].ID, fmt.Sprintf("avoiding %s, which has node score %d", eligible[i].ID, eligible[i].Risk)
 	}
 }

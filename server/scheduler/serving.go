@@ -6,41 +6,25 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/facts"
 )
 
 // A database's process can run without serving: while it loads its data, and until it is
 // activated. Its standbys may then hold the only usable copy.
 
-// writes reports whether a primary's own agent has confirmed that it accepts writes.
-func (s *Observation) writes() bool {
-	return s.Running == "yes" && !s.ReadOnly && (s.Ready || s.Commits)
-}
-
-// starting reports whether the resource is a database's primary that is running but is not
-// confirmed to accept writes.
-func (p *assessment) starting() bool {
-	return p.holdsData && p.Role == forestall.RoleWriter && p.running() && !p.seen.writes()
-}
-
 // mayDiscardData reports whether the planner may remove or overwrite a copy of the group's
 // data. That requires a primary that serves. Its agent's test commit counts as a passing
 // probe, because other commits may be waiting for the standby that needs the repair.
 func (k *situation) mayDiscardData() bool {
-	m := k.source
-	if !k.in.Spec.Capabilities().HoldsData {
-		return true
-	}
-	if m == nil || m.Health == forestall.HealthFailed || m.Phase != forestall.Steady || !k.observed(m) || !m.Seen.writes() {
-		return false
-	}
-	return m.Seen.Commits || len(m.Seen.PassingFrom) > 0 || len(m.Seen.FailingFrom) == 0
+	is := k.condition(k.source)
+	return !k.can.HoldsData || is.Process == facts.Running && is.Reach != facts.Unresponsive && !k.failed() && k.source.Phase == forestall.Steady
 }
 
 // stuckStarting reports whether the failed primary m is running but still accepts no writes
 // after a failed restart.
 func (k *situation) stuckStarting(m *Member) bool {
 	a := k.attempt(forestall.Restart)
-	return k.in.Spec.Capabilities().HoldsData && k.running(m) && !m.Seen.writes() && a.Failures > 0 && !a.EndedAt.Before(m.HealthSince)
+	return k.can.HoldsData && k.running(m) && k.condition(m).Process != facts.Running && a.Failures > 0 && !a.EndedAt.Before(m.HealthSince)
 }
 
 // Replaceable reports whether the planner would fail over group g without approval if its
@@ -57,7 +41,7 @@ func failsOverAfterRestart(in Snapshot) bool {
 	in.Status.Operation = nil
 	in.Attempts = addAttempt(slices.Clone(in.Attempts), forestall.Operation{Kind: op.Kind, State: forestall.FailedOperation, EndedAt: in.Now})
 	k := newSituation(in)
-	if k.source == nil || in.Spec.Capabilities().Sync.Standbys == 0 && !k.standbyWasReplicating() {
+	if k.source == nil || k.hasBestCopy() {
 		return false
 	}
 	d := k.choose()
@@ -69,12 +53,12 @@ func failsOverAfterRestart(in Snapshot) bool {
 func (k *situation) absentSyncStandbys() string {
 	var hosts []forestall.NodeID
 	for i := range k.in.Members {
-		if m := &k.in.Members[i]; slices.Contains(k.in.Status.Held.Members, m.Resource.ID) && !k.node(m).Connected {
+		if m := &k.in.Members[i]; slices.Contains(k.in.Status.Held.Members, m.ID) && !k.node(m).Connected {
 			hosts = append(hosts, m.Node)
 		}
 	}
 	if hosts == nil {
 		return ""
 	}
-	return ", or bring back the synchronous standbys on " + names(hosts) + ", which also loses no data"
+	return ", or bring back the synchronous standbys on " + facts.Names(hosts) + ", which also loses no data"
 }

@@ -114,7 +114,7 @@ func TestProposedRemovalIsWithdrawnWhenThePrimaryFails(t *testing.T) {
 	for health, want := range map[forestall.Health]bool{forestall.Healthy: false, forestall.HealthFailed: true} {
 		p := healthyAssessment()
 		p.Role, p.Health, p.holdsData = forestall.RoleWriter, health, true
-		if why := withdrawalReason(op, []assessment{p}); strings.Contains(why, "not serving") != want {
+		if why := p.outdates(&op); strings.Contains(why, "not serving") != want {
 			t.Errorf("%s: %q", health, why)
 		}
 	}
@@ -131,13 +131,13 @@ func TestLostPrimaryReasonNamesDisconnectedSyncStandby(t *testing.T) {
 }
 
 func TestRejoinFailureCausedByPrimaryDoesNotUseUpRetries(t *testing.T) {
-	for prefix, want := range map[string]bool{"": false, fsm.PrimaryNotServing: true} {
+	for code, want := range map[forestall.ReasonCode]bool{"": false, forestall.ReasonPrimaryNotServing: true} {
 		in := redisPair()
 		for range rejoinTries {
-			in.Attempts = addAttempt(in.Attempts, forestall.Operation{Kind: forestall.PreProvision, State: forestall.FailedOperation, Destination: "shop-2", Error: prefix + "no data"})
+			in.Attempts = addAttempt(in.Attempts, forestall.Operation{Kind: forestall.PreProvision, State: forestall.FailedOperation, Destination: "shop-2", Code: code})
 		}
 		if got := newSituation(in).repairable(&in.Members[1]); got != want {
-			t.Errorf("prefix %q: repairable %t", prefix, got)
+			t.Errorf("code %q: repairable %t", code, got)
 		}
 	}
 }

@@ -6,21 +6,8 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/facts"
 )
-
-// shutdownRules returns the rules that precede all others while a host shuts down, and after it
-// has returned.
-func (k *situation) shutdownRules() []rule {
-	switch m := k.leaving(""); {
-	case k.failed() && k.returned() && k.mayStart(k.resume()):
-		return []rule{{"host-returned", true, func(*situation) bool { return true }, (*situation).resume}}
-	case m != nil && !k.failed() && k.node(m).HandsOver && k.mayStart(k.handOver(m)):
-		// If the move off the host is blocked, later rules run only when a standby needs a repair,
-		// which may unblock the move.
-		return []rule{{fsm.ClassShutdown, k.rejoinCandidate() != nil, func(*situation) bool { return true }, func(k *situation) proposal { return k.handOver(m) }}}
-	}
-	return nil
-}
 
 // mayStart reports whether the group has no running operation, or p may preempt it.
 func (k *situation) mayStart(p proposal) bool { return operation(k, p).OK }
@@ -47,16 +34,13 @@ func (m *Member) stoppedByShutdown() bool {
 // service without a standby first gets one, if it has a standby rule.
 func (k *situation) handOver(m *Member) proposal {
 	p := proposal{act: true, handOver: true, kind: forestall.Switchover, source: m, why: fmt.Sprintf("%s is shutting down", m.Node)}
-	usable := *k
-	usable.standby = slices.DeleteFunc(slices.Clone(k.standby), func(s *Member) bool {
-		to := p
-		to.dest = s
-		return !destinationReady(k, to).OK || !destinationCapacity(k, to).OK || !hold(k, to).OK
+	usable := slices.DeleteFunc(slices.Clone(k.standby), func(s *Member) bool {
+		return !k.takeover(proposal{kind: p.kind, source: m, dest: s}).OK() || k.holdOn(m, s) != nil
 	})
-	if len(usable.standby) == 0 {
-		usable.standby = k.standby // the guards explain what is wrong with them
+	if len(usable) == 0 {
+		usable = k.standby // the guards explain what is wrong with them
 	}
-	p.dest = usable.bestStandby(forestall.Switchover, m)
+	p.dest = k.bestOf(usable, proposal{kind: p.kind, source: m})
 	if k.isVM() {
 		place := k.placeVM(forestall.Migrate, m, "", "")
 		if p.dest == nil || place.node != "" && !k.failedDuringShutdown(k.attempt(forestall.Migrate), m) {
@@ -65,7 +49,7 @@ func (k *situation) handOver(m *Member) proposal {
 		return p
 	}
 	// Copying a database would take longer than a shutdown.
-	if rules := k.unmetRules(func(forestall.StandbyRule) bool { return true }); p.dest == nil && rules != nil && !k.in.Spec.Capabilities().HoldsData && !k.fixedMembers() {
+	if rules := k.unmetRules(func(forestall.StandbyRule) bool { return true }); p.dest == nil && rules != nil && !k.can.HoldsData && !k.can.FixedMembers {
 		p.kind, p.place = forestall.PreProvision, k.placeBy(rules, false)
 	}
 	return p
@@ -75,25 +59,6 @@ func (k *situation) handOver(m *Member) proposal {
 // m began to shut down.
 func (k *situation) failedDuringShutdown(a Attempt, m *Member) bool {
 	return a.Failures != 0 && !a.EndedAt.Before(k.node(m).ShutdownSince)
-}
-
-// handOverGuards returns the guards for moving a resource off a host that is shutting down.
-// The source will stop in any case, so the guards that weigh a move against staying, or that
-// limit concurrent moves, do not apply.
-func (k *situation) handOverGuards(p proposal) []check {
-	all := []check{operation, retryHandOver, hold}
-	switch p.kind {
-	case forestall.Switchover:
-		all = append(all, writerPolicy, destinationReady, destinationCapacity)
-	case forestall.Migrate:
-		all = append(all, movable)
-	}
-	if p.place != nil {
-		for _, g := range p.place.checks {
-			all = append(all, func(*situation, proposal) forestall.Guard { return g })
-		}
-	}
-	return append(all, autonomous)
 }
 
 // retryHandOver is the "retry" guard, limited to the attempts since the shutdown began.
@@ -109,26 +74,6 @@ func retryHandOver(k *situation, p proposal) forestall.Guard {
 	return guard("retry", ago >= wait, fmt.Sprintf("the last attempt failed %s ago", ago), wait.String()+" since the last attempt", "wait for the next retry, or fix the last error"+because(a.Why))
 }
 
-// startsOn returns the node on which p would start an existing resource if that node is
-// shutting down, and otherwise "". For other operations, placement and the
-// destination-capacity guard avoid such nodes.
-func (k *situation) startsOn(p proposal) forestall.NodeID {
-	m := p.dest
-	switch p.kind {
-	case forestall.Restart, forestall.RollingRestart:
-		m = p.source
-	case forestall.PreProvision, forestall.Rollout:
-	default:
-		return ""
-	}
-	if m == nil || !k.node(m).shuttingDown() {
-		return ""
-	}
-	return m.Node
-}
-
-func staysUp(k *situation, p proposal) forestall.Guard { return shutdownVeto(k.startsOn(p)) }
-
 func shutdownVeto(n forestall.NodeID) forestall.Guard {
 	return guard("destination-capacity", false, string(n)+" is shutting down", "a node that stays up", "wait until the host is back; if it does not reboot, restart its agent")
 }
@@ -137,8 +82,7 @@ func shutdownVeto(n forestall.NodeID) forestall.Guard {
 // back. After a failed start, the failure policy takes over.
 func (k *situation) returned() bool {
 	m, a := k.source, k.attempt(forestall.Restart)
-	return k.exited(m) && m.Seen.StoppedByShutdown && k.node(m).Connected && !k.node(m).shuttingDown() &&
-		(a.Failures == 0 || a.EndedAt.Before(m.HealthSince)) && !k.in.Spec.Capabilities().Unmanaged && k.erasedByRestart() == nil
+	return k.exited(m) && m.Seen.StoppedByShutdown && k.restartable() && (a.Failures == 0 || a.EndedAt.Before(m.HealthSince))
 }
 
 // resume starts the source again. Like the first start of a declared instance, it needs no approval.
@@ -160,8 +104,6 @@ func (s Survey) HandOver(g forestall.Group, node forestall.NodeID) (pending bool
 		return true, fmt.Sprintf("%s %s is running", op.Kind, op.ID)
 	case m == nil:
 		return false, ""
-	case !k.node(m).HandsOver:
-		return false, fmt.Sprintf("not handed over: that requires cluster feature version %d", fsm.ShutdownHandOver)
 	}
 	p := k.handOver(m)
 	d := k.evaluate(fsm.ClassShutdown, p)
@@ -191,7 +133,7 @@ func (k *situation) mayPassSoon(veto forestall.Guard, p proposal) bool {
 		return !k.attempt(p.kind).Refused
 	case "destination-ready", "destination-capacity":
 		return p.place == nil && slices.ContainsFunc(k.in.Members, func(m Member) bool {
-			rejoins := m.Phase == forestall.Quarantine && k.in.Spec.Capabilities().HoldsData
+			rejoins := m.Phase == forestall.Quarantine && k.can.HoldsData
 			stays := k.node(&m).Connected && !k.node(&m).shuttingDown()
 			return (m.Role == forestall.RoleStandby || m.Phase == forestall.Provisioning || rejoins) && (stays || k.mayBeRebooting(&m, p.source))
 		})
@@ -204,6 +146,39 @@ func (k *situation) mayPassSoon(veto forestall.Guard, p proposal) bool {
 // without its latest writes.
 func (k *situation) mayBeRebooting(m, source *Member) bool {
 	n := k.node(m)
-	return k.in.Spec.Capabilities().HoldsData && !n.Connected && k.in.Now.Sub(later(m.HealthSince, m.PhaseSince)) < k.pol.HoldDown.D() &&
-		n.ShutdownSince.Before(k.node(source).ShutdownSince.Add(-evidenceTTL))
+	return k.can.HoldsData && !n.Connected && k.unchangedFor(m) < k.pol.HoldDown.D() &&
+		n.ShutdownSince.Before(k.node(source).ShutdownSince.Add(-facts.EvidenceTTL))
+}
+
+// staysUp blocks the start of an existing resource on a node that is shutting down. For other
+// operations, placement and the destination-capacity guard avoid such nodes.
+func staysUp(k *situation, p proposal) forestall.Guard {
+	var m *Member
+	switch p.kind {
+	case forestall.Restart, forestall.RollingRestart:
+		m = p.source
+	case forestall.PreProvision, forestall.Rollout:
+		m = p.dest
+	}
+	if m == nil || !k.node(m).shuttingDown() {
+		return forestall.Guard{}
+	}
+	return shutdownVeto(m.Node)
+}
+
+// hostReturned reports whether the source can start again after a shutdown of its host.
+func (k *situation) hostReturned() bool { return k.failed() && k.returned() && k.mayStart(k.resume()) }
+
+// hostShutsDown reports whether a working instance can leave a host that is shutting down.
+func (k *situation) hostShutsDown() bool {
+	m := k.leaving("")
+	return m != nil && !k.failed() && k.mayStart(k.handOver(m))
+}
+
+// leaveHost hands over an instance. If that is blocked, later rules run only when a standby needs a
+// repair, which may unblock the move.
+func (k *situation) leaveHost() proposal {
+	p := k.handOver(k.leaving(""))
+	p.final = k.rejoinCandidate() == nil
+	return p
 }

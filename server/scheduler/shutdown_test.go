@@ -31,7 +31,6 @@ func TestShutdownDecisions(t *testing.T) {
 		veto  string
 	}{
 		"cool-down and storm mode": {[]edit{source, func(in *Snapshot) { in.Status.CoolDownUntil, in.Places[0].Storm = noon.Add(time.Hour), true }}, forestall.Switchover, ""},
-		"older feature version":    {[]edit{source, func(in *Snapshot) { in.Places[0].Nodes[0].HandsOver = false }, alone}, "", "suspicion"},
 		"paused":                   {[]edit{source, held(forestall.Pause)}, "", "hold"},
 		"no standby":               {[]edit{source, alone}, forestall.PreProvision, ""},
 		"both hosts":               {[]edit{source, destination}, "", "destination-capacity"},

@@ -165,10 +165,14 @@ func TestStandbyOfFormerPrimaryIsNotPromotedAutomatically(t *testing.T) {
 		in.Places[0].Nodes[0].Connected = false // prevents a restart in place
 		in.Members[1].StaleSince = stale
 		d := Decide(in)
-		if d.Operation != want || want == "" && firstVeto(d) != "destination-ready" {
+		if d.Operation != want || want == "" && firstVeto(d) != "acknowledged-writes" {
 			t.Errorf("stale since %s: decided %q: %s", stale, d.Operation, d.Reason)
 		}
 		in.Asked = &Request{By: "ada", Reason: "what it has is enough", Kind: forestall.Failover}
+		if d := Decide(in); d.Operation != want { // the operation would refuse to promote it
+			t.Errorf("asked for without consent, stale since %s: decided %q: %s", stale, d.Operation, d.Reason)
+		}
+		in.Asked.AcceptDataLoss = true
 		if d := Decide(in); d.Operation != forestall.Failover {
 			t.Errorf("asked for, stale since %s: decided %q: %s", stale, d.Operation, d.Reason)
 		}
@@ -182,7 +186,7 @@ func TestIrreplaceablePrimaryRestartsWithBackOff(t *testing.T) {
 	in.Spec.Policy.OnFailure.Restarts = 1
 	const pause = retryAfter << 2
 	for ago, want := range map[time.Duration]forestall.OperationKind{pause - time.Second: "", pause: forestall.Restart} {
-		in.Attempts = []Attempt{{Kind: forestall.Restart, EndedAt: noon.Add(-ago)}}
+		in.Members[0].RestartedAt = noon.Add(-ago)
 		if d := Decide(in); d.Operation != want {
 			t.Errorf("%s after the last one decided %q: %s", ago, d.Operation, d.Reason)
 		}

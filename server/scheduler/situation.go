@@ -9,18 +9,14 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/scoring/cost"
-)
-
-// Limits on the age of usable evidence.
-const (
-	evidenceTTL = 5 * time.Second
-	futureSkew  = 2 * time.Second // evidence dated further in the future is ignored
+	"github.com/forestall/forestall/server/internal/facts"
 )
 
 // situation is a Snapshot with its members classified for the policy rules.
 type situation struct {
 	in             Snapshot
 	pol            forestall.Policy
+	can            forestall.Capabilities
 	active         []*Member // active instances
 	standby        []*Member // standbys that became ready, have not failed and may be promoted
 	unpromotable   []*Member // the same, but excluded from promotion
@@ -29,16 +25,15 @@ type situation struct {
 	provisioning   []*Member // being provisioned by an operation
 	quarantined    []*Member // kept after a move
 	source         *Member   // the active instance with the highest severity; nil if there is none
-	demand         Demand    // set by choose
 
 	copies []declaredCopy // nil unless the spec declares a topology
 }
 
 func newSituation(in Snapshot) *situation {
-	k := &situation{in: in, pol: in.Spec.Policy}
+	k := &situation{in: in, pol: in.Spec.Policy, can: in.Spec.Capabilities()}
 	if in.externalPrimary() != "" {
 		k.copies = allCopies(in.Spec)
-	} else if !in.Status.LegacyRecovery {
+	} else {
 		k.copies = declaredCopies(in.Spec)
 	}
 	for i := range in.Members {
@@ -63,7 +58,7 @@ func newSituation(in Snapshot) *situation {
 	if len(k.active) > 0 {
 		k.source = slices.MaxFunc(k.active, func(a, b *Member) int {
 			return cmp.Or(cmp.Compare(k.severity(a), k.severity(b)), cmp.Compare(k.repairRank(a), k.repairRank(b)),
-				cmp.Compare(k.restartChance(a), k.restartChance(b)), cmp.Compare(b.Resource.ID, a.Resource.ID))
+				cmp.Compare(k.restartChance(a), k.restartChance(b)), cmp.Compare(b.ID, a.ID))
 		})
 	}
 	return k
@@ -84,7 +79,7 @@ func (k *situation) repairRank(m *Member) int {
 func (k *situation) severity(m *Member) int {
 	fresh := k.scored(m)
 	switch {
-	case m.Health == forestall.HealthFailed && k.pauseOf(m) == forestall.PausedOnRequest: // it must not hide another failure
+	case m.Health == forestall.HealthFailed && k.suspended(m): // it must not hide another failure
 		return 3500
 	case m.Health == forestall.HealthFailed:
 		return 4000
@@ -100,7 +95,7 @@ func (k *situation) severity(m *Member) int {
 // restart would fix. Among those that crashed on a working host, the least recently restarted
 // ranks highest.
 func (k *situation) restartChance(m *Member) int {
-	if m.Health != forestall.HealthFailed || !k.exited(m) || !k.reporting(m) || k.in.Spec.Capabilities().Unmanaged {
+	if m.Health != forestall.HealthFailed || !k.exited(m) || !k.reporting(m) || k.can.Unmanaged {
 		return math.MinInt
 	}
 	return int(min(k.in.Now.Sub(m.RestartedAt), time.Hour) / time.Second)
@@ -119,19 +114,10 @@ func (k *situation) weightReduction(m *Member) int {
 	return m.Seen.Avoided
 }
 
-// recent reports whether evidence dated at is usable now: it has not expired and is not from
-// the future.
-func recent(at, now time.Time) bool {
-	return !at.IsZero() && now.Sub(at) <= evidenceTTL && at.Sub(now) <= futureSkew
-}
-
 // scored reports whether m has a fresh, valid score.
 func (k *situation) scored(m *Member) bool {
-	return m != nil && m.Score != nil && recent(m.Score.At, k.in.Now) && validScore(*m.Score)
+	return m != nil && m.Score != nil && facts.Recent(m.Score.At, k.in.Now) && validScore(*m.Score)
 }
-
-// observed reports whether m has a fresh report from its agent or from a probe.
-func (k *situation) observed(m *Member) bool { return m.Seen != nil && recent(m.Seen.At, k.in.Now) }
 
 func validScore(s Score) bool {
 	return s.Permille >= 0 && s.Permille <= 1000 && !slices.ContainsFunc(s.Recent, func(p int) bool { return p < 0 || p > 1000 })
@@ -210,15 +196,6 @@ func (k *situation) cause() forestall.CauseClass {
 	return k.source.Score.Cause
 }
 
-// exited reports whether the agent of m has just reported that all its processes have exited.
-func (k *situation) exited(m *Member) bool { return k.observed(m) && m.Seen.Running == "no" }
-
-// readOnly reports whether m has the writer role but runs read-only. That happens if it was
-// started outside Forestall, which never activates a writer.
-func (k *situation) readOnly(m *Member) bool {
-	return m.Role == forestall.RoleWriter && k.observed(m) && m.Seen.ReadOnly
-}
-
 func (k *situation) environment(id forestall.EnvironmentID) *EnvironmentInfo {
 	for i := range k.in.Places {
 		if k.in.Places[i].Environment.ID == id {
@@ -252,13 +229,8 @@ func (k *situation) attempt(kind forestall.OperationKind) Attempt {
 // standbyCount counts the promotable standbys that are ready, being provisioned or expected to
 // recover.
 func (k *situation) standbyCount() int {
-	n := len(k.standby)
-	for _, m := range slices.Concat(k.provisioning, k.unready, k.failedStandbys) {
-		if !m.Standby.NoPromotion && (slices.Contains(k.provisioning, m) || k.recovering(m)) {
-			n++
-		}
-	}
-	return n
+	coming := slices.DeleteFunc(slices.Concat(k.provisioning, k.returning()), func(m *Member) bool { return m.Standby.NoPromotion })
+	return len(k.standby) + len(coming)
 }
 
 // floor returns the number of promotable standbys to keep regardless of the score. It is the
@@ -280,7 +252,7 @@ func (k *situation) floor() int {
 	if k.awayFromHome() && k.autoFailback() {
 		n = max(n, len(k.standbysIn(k.in.Spec.Home)))
 	}
-	return max(n, k.in.Spec.Capabilities().Sync.Standbys)
+	return max(n, k.can.Sync.Standbys)
 }
 
 func (k *situation) matchesKind(r forestall.StandbyRule) bool {
@@ -374,7 +346,7 @@ func (k *situation) autonomy(p proposal) forestall.Autonomy {
 func (k *situation) describeScore(name string, percent int) string {
 	s := k.source.Score
 	if s == nil {
-		return fmt.Sprintf("no reports about %s yet", k.source.Resource.ID)
+		return fmt.Sprintf("no reports about %s yet", k.source.ID)
 	}
 	m := k.pol.Suspicion.M
 	n := countAtOrAbove(s, percent, m)
@@ -391,4 +363,11 @@ func (k *situation) describeScore(name string, percent int) string {
 // rank orders autonomy, from least to most.
 func rank(a forestall.Autonomy) int {
 	return slices.Index([]forestall.Autonomy{forestall.Observe, forestall.Recommend, forestall.Approve, forestall.Auto}, a)
+}
+
+func lowestAutonomy(a, b forestall.Autonomy) forestall.Autonomy {
+	if rank(b) < rank(a) {
+		return b
+	}
+	return a
 }

@@ -2,8 +2,6 @@ package scheduler
 
 import (
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
@@ -12,7 +10,7 @@ import (
 
 // Version identifies this planner. A stored decision can be re-run only by the version
 // that made it, so raise it with every change that can alter a decision or its text.
-const Version = "plan/19"
+const Version = "plan/20"
 
 // Snapshot is the planner's complete input for one group. It contains only integers,
 // strings, UTC times and the decimals of the spec as written, so its JSON encoding is
@@ -42,12 +40,11 @@ type Snapshot struct {
 
 // Status is the part of a group's replicated state that the planner uses.
 type Status struct {
-	// Legacy is true while the cluster feature version is below fsm.Availability.
-	Legacy bool `json:"legacy,omitempty"`
-	// LegacyRecovery is true while the feature version is below fsm.ConcurrentRecovery.
+	// Deprecated: The planner no longer reads these three fields.
+	Legacy         bool `json:"legacy,omitempty"`
 	LegacyRecovery bool `json:"legacy_recovery,omitempty"`
-	// Remedies is true once the feature version is at least fsm.Remedies.
-	Remedies bool `json:"remedies,omitempty"`
+	Remedies       bool `json:"remedies,omitempty"`
+
 	// FixedPort is true unless two instances can listen on one host.
 	FixedPort bool `json:"fixed_port,omitempty"`
 
@@ -70,6 +67,9 @@ type Status struct {
 	RollsOut bool `json:"rolls_out,omitempty"`
 
 	Worker bool `json:"worker,omitempty"` // see forestall.GroupSpec.IsWorker
+
+	// Grants is like Federation.Grants for any group. It is set only for the protection status.
+	Grants *Grants `json:"-"`
 }
 
 // RunningOperation describes the group's operation that has not ended yet.
@@ -131,7 +131,7 @@ type NodeInfo struct {
 	DiskFree      int64     `json:"disk_free,omitempty"`     // see NodeObservation
 	MemoryFree    int64     `json:"memory_free,omitempty"`   // see NodeObservation; less the VMs that are arriving
 	ShutdownSince time.Time `json:"shutdown_since,omitzero"` // see NodeObservation; zero unless Connected
-	HandsOver     bool      `json:"hands_over,omitempty"`    // it is shutting down, and the cluster has fsm.ShutdownHandOver
+	HandsOver     bool      `json:"hands_over,omitempty"`    // it is shutting down
 }
 
 // Budgets counts the operations that are running in the fleet before the decision.
@@ -160,12 +160,11 @@ type Attempt struct {
 // Withdrawn is the prefix of the error of a proposal that Assess withdrew. Unlike an
 // operator's cancellation, a withdrawal does not suppress the same proposal for a
 // cool-down.
-const Withdrawn = "withdrawn: "
+const Withdrawn = fsm.Withdrawn
 
-// predictiveLimit and reactiveLimit return the number of concurrent operations allowed: a
+// predictiveLimit returns the number of concurrent predictive operations allowed: a
 // share of the fleet, but at least 1.
 func predictiveLimit(fleet int) int { return max(1, fleet*2/100) }
-func reactiveLimit(fleet int) int   { return max(1, fleet*10/100) }
 
 // domainLimit is how many predictive operations may leave one environment at a time.
 const domainLimit = 1
@@ -291,16 +290,16 @@ func (c *fleetTotals) groupSnapshot(g forestall.Group, more ...forestall.Environ
 	in := Snapshot{
 		Planner: Version, Now: c.now, Spec: spec, Federation: federationOf(c.state, g),
 		Status: Status{
-			Epoch: g.Epoch, Routed: len(g.Route.Endpoints) > 0, Legacy: !c.state.Has(fsm.Availability), LegacyRecovery: !c.state.Has(fsm.ConcurrentRecovery),
+			Epoch: g.Epoch, Routed: len(g.Route.Endpoints) > 0,
 			MovedAt: g.MovedAt, CoolDownUntil: g.CoolDownUntil, DrilledAt: g.DrilledAt, Held: g.Sync.Held,
-			Remedies: c.state.Has(fsm.Remedies), FixedPort: g.Spec.Process == nil || g.Spec.Process.Port != 0,
+			FixedPort: g.Spec.Process == nil || g.Spec.Process.Port != 0,
 		},
 		Budgets: c.budgets, Remedies: g.Remedies,
 	}
 	if g.Spec.Process != nil {
 		in.Status.Artifact, in.Status.Revision, in.Status.Pending = g.Spec.Process.Artifact, g.Revisions.Stable, pendingVersion(c.state, g)
 		_, assumed := c.state.Assumed(g.Spec.ID)
-		in.Status.RollsOut = !assumed && c.state.Has(fsm.GroupRollouts) && g.Spec.RollsOutChanges()
+		in.Status.RollsOut = !assumed && g.Spec.RollsOutChanges()
 	}
 	in.Status.FreshStart, in.Status.Worker = fsm.FreshStart(g.Spec), g.Spec.IsWorker()
 	if g.Recovery != nil {
@@ -387,105 +386,13 @@ func (c *fleetTotals) environment(e forestall.Environment) EnvironmentInfo {
 		seen := c.view.Nodes[n.Node]
 		p.Nodes = append(p.Nodes, NodeInfo{ID: n.Node, Labels: n.Labels, Slots: n.Slots, Used: n.Used + c.onNode[n.Node], Alive: seen.Alive, Connected: seen.Connected, Late: seen.Late, Starting: c.starts[n.Node], Fence: seen.Fence, Risk: placementRisk(seen.Risk), DiskFree: seen.DiskFree, MemoryFree: c.memoryFree(n.Node, seen)})
 		if site := &p.Nodes[len(p.Nodes)-1]; seen.Connected && !seen.ShutdownSince.IsZero() {
-			site.ShutdownSince, site.HandsOver = encodable(seen.ShutdownSince), c.state.Has(fsm.ShutdownHandOver)
+			site.ShutdownSince, site.HandsOver = encodable(seen.ShutdownSince), true
 		}
 	}
 	c.addSupply(&p)
 	c.noteEnvironment(&p)
 	c.environments[e.ID] = p
 	return p
-}
-
-// addHistory derives from the group's operations the running one, the failed automatic
-// attempts, and the next unused resource ID.
-func (c *fleetTotals) addHistory(g forestall.Group, in *Snapshot) {
-	var used []forestall.ResourceID // stays short, because most operations concern the same resources
-	drillFailed := false
-	for op := range c.state.History(g.Spec.ID) {
-		for _, id := range []forestall.ResourceID{op.Source, op.Destination} {
-			if !slices.Contains(used, id) {
-				used = append(used, id)
-			}
-		}
-		if op.ID == g.Suspended {
-			continue
-		}
-		if !op.State.Final() {
-			in.Status.Operation = &RunningOperation{
-				ID: op.ID, Kind: op.Kind, State: op.State, RequestedBy: op.RequestedBy, CreatedAt: op.CreatedAt,
-				Source: op.Source, Destination: op.Destination, NoReturn: op.NoReturn, CleanStop: op.Final.Known(), Deleting: g.Deleting, Signal: op.Signal,
-				Suspendable: op.Progress != nil && op.State != forestall.AwaitingApproval,
-			}
-			continue
-		}
-		in.Streaks = extendStreaks(in.Streaks, op)
-		for i := range in.Members {
-			if m := &in.Members[i]; op.Kind == forestall.Restart && m.ID == op.Source {
-				m.RestartedAt = op.EndedAt
-			} else if op.Kind == forestall.PreProvision && m.ID == op.Destination {
-				m.OnDemand = op.Predictive && op.State == forestall.Succeeded && c.now.Sub(op.EndedAt) < in.Spec.Policy.DrillAge.D()
-			}
-		}
-		if op.Kind == forestall.Drill && (op.State == forestall.Succeeded || op.State == forestall.FailedOperation) {
-			drillFailed = op.State == forestall.FailedOperation
-		}
-		if op.Index < g.Index && (op.State == forestall.FailedOperation || op.State == forestall.Undone || op.Progress != nil) {
-			continue // the spec was applied since, which resets the retry delay
-		}
-		if op.RequestedBy == fsm.ActorPlanner && op.GaveWayTo == "" && c.now.Sub(op.EndedAt) < max(maxRetryDelay(op.Kind, in.Spec.Policy), retryWithin) {
-			in.Attempts = addAttempt(in.Attempts, op)
-		}
-	}
-	for i := range in.Members {
-		in.Members[i].OnDemand = in.Members[i].OnDemand && !drillFailed
-	}
-	slices.SortFunc(in.Attempts, func(a, b Attempt) int { return strings.Compare(string(a.Kind), string(b.Kind)) })
-	first := 1
-	if _, assumed := c.state.Assumed(g.Spec.ID); assumed { // lower numbers may be in use in other datacenters
-		first = 1001
-	}
-	prefix := string(g.Spec.ID[:min(len(g.Spec.ID), 52)])
-	in.Status.NextID = unusedID(prefix, max(first, c.state.LastReleased(prefix)+1), func(id forestall.ResourceID) bool {
-		_, exists := c.state.Resource(id)
-		return exists || slices.Contains(used, id)
-	})
-}
-
-// addAttempt updates the per-kind summary of past attempts with an ended operation. Operations
-// must be added oldest first.
-func addAttempt(all []Attempt, op forestall.Operation) []Attempt {
-	i := slices.IndexFunc(all, func(a Attempt) bool { return a.Kind == op.Kind })
-	if i < 0 {
-		all, i = append(all, Attempt{Kind: op.Kind}), len(all)
-	}
-	a := &all[i]
-	a.EndedAt, a.Refused, a.Why = op.EndedAt, false, ""
-	switch op.State {
-	case forestall.Succeeded:
-		a.Failures, a.Nodes, a.Destinations = 0, nil, nil
-	case forestall.Cancelled:
-		a.Refused = !strings.HasPrefix(op.Error, Withdrawn)
-	default:
-		a.Failures++
-		if strings.HasPrefix(op.Error, fsm.PrimaryNotServing) {
-			op.Destination = ""
-		}
-		a.Why, a.Destinations = op.Error, append(a.Destinations, op.Destination)
-		if op.Node != "" {
-			a.Nodes = append(a.Nodes, op.Node)
-		}
-	}
-	return all
-}
-
-// unusedID returns the first ID of the form PREFIX-N that has never been used. Evidence about a
-// removed resource must never be attributed to a new one.
-func unusedID(prefix string, first int, taken func(forestall.ResourceID) bool) forestall.ResourceID {
-	for n := first; ; n++ {
-		if id := forestall.ResourceID(prefix + "-" + strconv.Itoa(n)); !taken(id) {
-			return id
-		}
-	}
 }
 
 // concerns reports whether the pause, maintenance or kill switch h applies to the group, or to
@@ -497,7 +404,7 @@ func (in *Snapshot) concerns(h forestall.Hold) bool {
 	case forestall.ScopeGroup:
 		return h.Name == string(in.Spec.ID)
 	case forestall.ScopeResource:
-		return slices.ContainsFunc(in.Members, func(m Member) bool { return h.Name == string(m.Resource.ID) })
+		return slices.ContainsFunc(in.Members, func(m Member) bool { return h.Name == string(m.ID) })
 	}
 	return slices.ContainsFunc(in.Places, func(p EnvironmentInfo) bool {
 		return h.Scope == forestall.ScopeEnvironment && h.Name == string(p.Environment.ID) ||

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
@@ -19,11 +18,6 @@ const (
 	stormAtLeast = 3
 	stormWindow  = 2 * time.Minute
 )
-
-// nearsLimit is the prefix of Resource.Reason when a resource is degraded by a forecast for
-// which nearsOwnLimit is true. Storm detection reads it there because the reason is
-// replicated, whereas a reconcile pass has only the scores of its own groups.
-const nearsLimit = "approaching a limit, "
 
 // nearsOwnLimit reports whether the score is based on a forecast that is unrelated to the
 // environment: growth over hours or days, or a limit of the workload. Storm mode ignores
@@ -51,7 +45,7 @@ func (t *stormTally) add(r *forestall.Resource, storm forestall.Storm, now time.
 	switch {
 	case r.Health == forestall.HealthFailed && recent:
 		t.failed++
-	case r.Health == forestall.HealthDegraded && strings.HasPrefix(r.Reason, nearsLimit):
+	case r.Health == forestall.HealthDegraded && r.Code == forestall.ReasonOwnLimit:
 		return
 	case r.Health == forestall.HealthDegraded && (recent || active && storm.Since.Sub(r.HealthSince) < stormWindow):
 		t.degraded++
@@ -101,8 +95,9 @@ func stormCommands(s fsm.State, changes []fsm.Transition, holds []forestall.Hold
 		if t == nil || outOfService(r.Phase) || inMaintenance(&r, holds, now) {
 			continue
 		}
+		r.Code = s.CodeOf(r.Code, r.Reason)
 		if change, changed := next[r.ID]; changed {
-			r.Health, r.HealthSince, r.Reason = change.Health, now, change.Reason
+			r.Health, r.HealthSince, r.Code = change.Health, now, change.Code
 		}
 		if r.Role == forestall.RoleStandby && r.Health == forestall.HealthDegraded && primaryUnhealthy(s, r.Group, next) {
 			t.total++ // one unreachable host also degrades the standbys that replicate from it
@@ -139,22 +134,4 @@ func primaryUnhealthy(s fsm.State, g forestall.GroupID, next map[forestall.Resou
 		}
 		return r.Role == forestall.RoleWriter && r.Health != forestall.Healthy
 	})
-}
-
-// clearBlockingStorms returns the commands that end storm mode where it would block a failure
-// transition in changes. Below cluster feature version fsm.ConcurrentRecovery, the state
-// machine rejects such transitions in storm mode.
-func clearBlockingStorms(s fsm.State, changes []fsm.Transition) (out []fsm.Command) {
-	if s.Has(fsm.ConcurrentRecovery) {
-		return nil
-	}
-	for _, storm := range s.Storms() {
-		if slices.ContainsFunc(changes, func(t fsm.Transition) bool {
-			r, _ := s.Resource(t.Resource)
-			return t.Trigger == fsm.TriggerFail && !t.Hard && r.Environment == storm.Environment
-		}) {
-			out = append(out, fsm.ClearStorm{Environment: storm.Environment, Actor: fsm.ActorLeader, Reason: "failed resources must be replaced"})
-		}
-	}
-	return out
 }

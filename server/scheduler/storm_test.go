@@ -3,7 +3,6 @@ package scheduler
 import (
 	"fmt"
 	"testing"
-	"time"
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/server/fsm"
@@ -115,26 +114,6 @@ func TestStormModeEndsAfterAHealthyPeriod(t *testing.T) {
 	w.wantStorm(true, "shortly after their recovery")
 	w.play("tick 60\n")
 	w.wantStorm(false, "after the healthy period")
-}
-
-func TestStormModeDoesNotBlockFailureDetectionAtOldFeatureVersion(t *testing.T) {
-	w := newWorld(t)
-	w.s = fsm.New()
-	w.must(fsm.InitCluster{ID: "test", LeaseTTL: 4 * time.Second, Rules: fsm.Availability})
-	w.environment("east")
-	w.environment("west")
-	for i := range 3 {
-		w.play(fmt.Sprintf("group g%d\ncarrier g%[1]d-1 east-%d\nsee g%[1]d-1 score=5\n", i, i%2+1))
-	}
-	w.each(0, 3, "see g%d-1 running=unknown failing=west-1,west-2")
-	w.play("tick 1\n")
-	w.wantStorm(true, "after the first failing probes")
-	w.play("tick 3\n")
-	for r := range w.s.Resources() {
-		if r.Health != forestall.HealthFailed {
-			t.Errorf("%s is %s\n%s", r.ID, r.Health, w.out.String())
-		}
-	}
 }
 
 func TestHigherPriorityGroupGetsLastSlot(t *testing.T) {

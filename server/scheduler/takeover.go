@@ -70,7 +70,7 @@ func (s Survey) TakeoverTargets(g forestall.Group) (all []TakeoverTarget) {
 	return all
 }
 
-// replacedOnDemand reports whether the cost optimiser may leave the group without a standby.
+// replacedOnDemand reports whether the cost optimizer may leave the group without a standby.
 func replacedOnDemand(spec forestall.GroupSpec) bool {
 	return spec.Optimized() && spec.WithDefaults().WriterPolicy == forestall.Multi
 }

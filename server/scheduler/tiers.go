@@ -11,7 +11,7 @@ import (
 
 // hotRules returns the rules that give a database a permanent hot standby.
 func (k *situation) hotRules() []forestall.StandbyRule {
-	if !k.in.Spec.Capabilities().HoldsData || k.in.Spec.Optimized() {
+	if !k.can.HoldsData || k.in.Spec.Optimized() {
 		return nil
 	}
 	return slices.DeleteFunc(k.permanentRules(), func(r forestall.StandbyRule) bool { return r.Tier != forestall.Hot })
@@ -22,9 +22,7 @@ func isHot(m *Member) bool { return m.Tier == forestall.Hot }
 // lacksHotStandby reports whether a group that should have a permanent hot standby has only
 // warm ones, and no hot one is being provisioned or recovering.
 func (k *situation) lacksHotStandby() bool {
-	returning := func(m *Member) bool { return isHot(m) && k.recovering(m) }
-	return len(k.standby) > 0 && !slices.ContainsFunc(k.standby, isHot) && !slices.ContainsFunc(k.provisioning, isHot) &&
-		!slices.ContainsFunc(slices.Concat(k.unready, k.failedStandbys), returning) && len(k.hotRules()) > 0
+	return len(k.standby) > 0 && !slices.ContainsFunc(slices.Concat(k.standby, k.provisioning, k.returning()), isHot) && len(k.hotRules()) > 0
 }
 
 // lastHot reports whether m is the only hot standby of a group that should have a permanent

@@ -56,14 +56,14 @@ func allCopies(spec forestall.GroupSpec) []declaredCopy {
 }
 
 // trueLast compares two booleans so that false sorts first.
-func trueLast(a, b bool) int {
-	switch {
-	case a == b:
-		return 0
-	case a:
+func trueLast(a, b bool) int { return count(a) - count(b) }
+
+// count returns 1 if b is true, and otherwise 0.
+func count(b bool) int {
+	if b {
 		return 1
 	}
-	return -1
+	return 0
 }
 
 // fits reports whether the copy may run on n.
@@ -129,8 +129,7 @@ func (k *situation) readyCopies() []*Member {
 
 // expectedCopies adds the standbys that are being provisioned or are expected to recover.
 func (k *situation) expectedCopies() []*Member {
-	returning := slices.DeleteFunc(slices.Concat(k.unready, k.failedStandbys), func(m *Member) bool { return !k.recovering(m) })
-	return slices.Concat(k.readyCopies(), k.provisioning, returning)
+	return slices.Concat(k.readyCopies(), k.provisioning, k.returning())
 }
 
 // missingCopies returns the declared copies that need a new standby.
@@ -153,7 +152,7 @@ func (k *situation) extraCopies() []*Member {
 	_, extra := k.matchMembers(k.readyCopies())
 	return slices.DeleteFunc(extra, func(m *Member) bool {
 		return m.IsActive() || !m.Standby.NoPromotion && len(k.standby) <= k.floor() ||
-			!m.Standby.NoSync && k.syncCandidates() <= k.in.Spec.Capabilities().Sync.Standbys
+			!m.Standby.NoSync && k.syncCandidates() <= k.can.Sync.Standbys
 	})
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/facts"
 )
 
 // CheckTopology returns forestall.FieldErrors if the nodes that have joined cannot provide the
@@ -45,7 +46,7 @@ func CheckTopology(s fsm.State, spec forestall.GroupSpec) error {
 				"no node in %s matches, or another rule has selected it; see the names and labels in forestall node list", env.ID)})
 		case slices.ContainsFunc(missing, func(m declaredCopy) bool { return m.index == c.index }):
 			errs = append(errs, &forestall.FieldError{Field: c.environmentField(), Value: string(env.ID), Remedy: fmt.Sprintf(
-				"has too few eligible hosts (%s), and two copies never share a host; add a node, or declare fewer standbys there", names(eligible))})
+				"has too few eligible hosts (%s), and two copies never share a host; add a node, or declare fewer standbys there", facts.Names(eligible))})
 		}
 	}
 	if len(s.ResourcesOf(spec.ID)) == 0 {

@@ -6,7 +6,6 @@ import (
 	"reflect"
 	"slices"
 	"strconv"
-	"strings"
 
 	"github.com/forestall/forestall/api/forestall"
 )
@@ -34,12 +33,9 @@ func (d Draft) trimmed() Snapshot {
 	if err != nil {
 		return d.in
 	}
-	named := map[forestall.NodeID]bool{d.Node: true, d.BaselineNode: true}
+	named := map[forestall.NodeID]bool{d.Node: true, d.BaselineNode: true, d.avoided: true}
 	for word := range bytes.SplitSeq(text, []byte{'"'}) { // members, probing nodes, pauses, maintenance and the spec
 		named[forestall.NodeID(word)] = true
-	}
-	for word := range strings.FieldsSeq(d.Reason) { // a node that placement avoided
-		named[forestall.NodeID(strings.TrimSuffix(word, ","))] = true
 	}
 	for _, p := range d.in.Places {
 		if len(p.Nodes) > maxStoredNodes && p.Omitted.Nodes == 0 {

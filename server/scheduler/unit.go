@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/server/internal/facts"
 )
 
 // Groups that depend on each other move as a unit. The planner decides for each group
@@ -77,8 +78,8 @@ func (c *fleetTotals) relatedGroup(id forestall.GroupID) *RelatedGroup {
 	case k.failed():
 		out.Risk, out.Failed = k.failure(), true
 	case k.pol.Prediction != "off" && k.scored(k.source) && k.cause() == forestall.CauseHost && k.suspect(k.source, k.pol.PreProvision):
-		out.Risk = fmt.Sprintf("%s of %s: %s", k.source.Resource.ID, id, k.describeScore("preprovision", k.pol.PreProvision))
-		if d := k.choose(); d.Operation == forestall.Switchover || d.Class == "recommend-"+string(forestall.Switchover) {
+		out.Risk = fmt.Sprintf("%s of %s: %s", k.source.ID, id, k.describeScore("preprovision", k.pol.PreProvision))
+		if d := k.choose(); d.proposal.kind == forestall.Switchover && d.allowed {
 			out.Leaves = d.Environment
 		}
 	}
@@ -103,7 +104,7 @@ func moves(k forestall.OperationKind) bool {
 // env, or returns "". For a manual request it skips the guards that restrict only automatic
 // moves.
 func (k *situation) moveBlocker(env forestall.EnvironmentID, manual bool) string {
-	checks := append([]check{operation}, followerGuards()...)
+	checks := append([]check{operation}, followerGuards...)
 	if !manual {
 		checks = append(checks, prediction, coolDown, recentlyDrilled)
 	}
@@ -116,10 +117,13 @@ func (k *situation) moveBlocker(env forestall.EnvironmentID, manual bool) string
 	return ""
 }
 
-// followerGuards returns the guards of a move on behalf of a related group. The group's own
-// score does not matter, and the destination must be healthy in absolute terms.
-func followerGuards() []check {
-	return []check{retry, hold, storm, budgetDomain, budgetFleet, writerPolicy, destinationReady, destinationCapacity, destinationHoldDown, destinationQuiet, destinationMinimum}
+// followerGuards are those of a move on behalf of a related group. The group's own score does not
+// matter, and the destination must be healthy in absolute terms.
+var followerGuards = []check{retry, hold, storm, budgetDomain, budgetFleet, writerPolicy, destinationReady, destinationCapacity, destinationHoldDown, destinationQuiet, destinationMinimum}
+
+// awaitsCoolDown is false within a joint planned move, whose first step has checked every cool-down.
+func awaitsCoolDown(k *situation, p proposal) bool {
+	return startsUnitMove(k, p) || k.in.Unit.Move.Failover
 }
 
 // unitMovesElsewhere reports whether the group's dependent groups are moving to an environment
@@ -214,7 +218,7 @@ func (k *situation) findRelated(is func(RelatedGroup) bool) *RelatedGroup {
 
 // startsUnitMove reports whether p would be the first move of a set of dependent groups to
 // their target environment.
-func (k *situation) startsUnitMove(p proposal) bool {
+func startsUnitMove(k *situation, p proposal) bool {
 	u := k.in.Unit
 	return k.movesUnit(p) && (u.Move == nil || u.Move.To != target(p))
 }
@@ -231,6 +235,9 @@ func (k *situation) movesUnit(p proposal) bool {
 // an environment in which a related group is at risk.
 func unitOrder(k *situation, p proposal) forestall.Guard {
 	const limit = "all dependent groups can move, one at a time and dependencies first"
+	if !k.movesUnit(p) {
+		return forestall.Guard{}
+	}
 	u, to := k.in.Unit, target(p)
 	veto := func(lifts, format string, args ...any) forestall.Guard {
 		return guard("unit", false, fmt.Sprintf(format, args...), limit, lifts)
@@ -246,7 +253,7 @@ func unitOrder(k *situation, p proposal) forestall.Guard {
 	}
 	for _, o := range before {
 		lifts := "wait until that group has moved"
-		if k.startsUnitMove(p) {
+		if startsUnitMove(k, p) {
 			lifts = fmt.Sprintf("run forestall group switchover %s to move all of them, or pass --alone to move only this group", o.Group)
 		}
 		if o.activeOutside(to) {
@@ -256,7 +263,7 @@ func unitOrder(k *situation, p proposal) forestall.Guard {
 	if o := k.findRelated(func(o RelatedGroup) bool { return o.At == to && o.Risk != "" }); back && o != nil {
 		return veto("wait until it recovers", "%s is at risk in that environment: %s", o.Group, o.Risk)
 	}
-	if !k.startsUnitMove(p) {
+	if !startsUnitMove(k, p) {
 		return guard("unit", true, "the dependent groups are moving to "+string(to), limit, "")
 	}
 	for _, o := range after {
@@ -282,15 +289,13 @@ func (k *situation) unitAutonomy(p proposal, own forestall.Autonomy) forestall.A
 	switch {
 	case !k.movesUnit(p):
 		return own
-	case !k.startsUnitMove(p) && u.Move.By != "" && own != forestall.Observe:
+	case !startsUnitMove(k, p) && u.Move.By != "" && own != forestall.Observe:
 		return forestall.Auto
-	case !k.startsUnitMove(p):
+	case !startsUnitMove(k, p):
 		return own
 	}
 	for _, o := range slices.Concat(u.Before, u.After) {
-		if rank(o.Autonomy) < rank(own) {
-			own = o.Autonomy
-		}
+		own = lowestAutonomy(own, o.Autonomy)
 	}
 	return own
 }
@@ -299,7 +304,7 @@ func (k *situation) unitAutonomy(p proposal, own forestall.Autonomy) forestall.A
 // for the decision's reason.
 func (k *situation) describeFollowers(p proposal) string {
 	var all []forestall.GroupID
-	if p.act && k.startsUnitMove(p) {
+	if p.act && startsUnitMove(k, p) {
 		for _, o := range k.in.Unit.After {
 			if o.activeOutside(target(p)) {
 				all = append(all, o.Group)
@@ -309,5 +314,5 @@ func (k *situation) describeFollowers(p proposal) string {
 	if all == nil {
 		return ""
 	}
-	return "; moving next: " + names(all)
+	return "; moving next: " + facts.Names(all)
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/server/internal/facts"
 )
 
 // View holds the leader's current observations, which are not replicated. A missing
@@ -92,73 +93,7 @@ type Inputs struct {
 const MaxInputs = 32
 
 // Observation holds the observations of a resource other than its score.
-type Observation struct {
-	// Running and Ready are reported by the resource's own agent. When that report expires
-	// they become "unknown" and false, even if probes keep At current.
-	Running string    `json:"running"` // yes, no, unknown
-	Ready   bool      `json:"ready"`
-	ReadyAt time.Time `json:"ready_at"` // when Ready was last seen true
-	Why     string    `json:"why,omitempty"`
-	// FailingFrom and PassingFrom are the sorted nodes from which probes currently fail or
-	// pass.
-	FailingFrom  []forestall.NodeID `json:"failing_from,omitempty"`
-	PassingFrom  []forestall.NodeID `json:"passing_from,omitempty"`
-	FailingSince time.Time          `json:"failing_since,omitzero"`
-	// Confirmed lists the other observers that confirm the failing probes: the leader,
-	// and clients that connect through a router.
-	Confirmed []forestall.NodeID `json:"confirmed,omitempty"`
-	// Silent is true if the resource's agent has not reported for the failure grace period.
-	Silent bool `json:"silent,omitempty"`
-	// Unattended is true for a listed member that can take traffic without its agent, if that
-	// agent is not reporting and probes pass on another node. It then counts as running and ready.
-	Unattended bool `json:"unattended,omitempty"`
-	// Paused is why a VM is paused, according to its agent.
-	Paused forestall.PauseCause `json:"paused,omitempty"`
-	// Unreachable is true if clients cannot connect to the resource.
-	Unreachable bool `json:"unreachable,omitempty"`
-	// Isolated is true if the resource works on its own host, but no other node has reached
-	// it or replicated from it for the failure grace period.
-	Isolated bool `json:"isolated,omitempty"`
-	// Commits is true if the resource completes its agent's test commits, even if new
-	// connections fail.
-	Commits bool `json:"commits,omitempty"`
-	// Busy is true if the resource runs one command at a time, is neither stopped nor
-	// suspended, and has just failed to respond to its agent.
-	Busy bool `json:"busy,omitempty"`
-	// Flushing is true if the resource is a standby that is not ready but keeps flushing the
-	// primary's log, as when its replay is paused or waits for a query.
-	Flushing bool `json:"flushing,omitempty"`
-	// Stalled is true if it is a standby that reports being ready but has stopped receiving the
-	// primary's log. A standby notices a link that drops packets only after a timeout.
-	Stalled bool `json:"stalled,omitempty"`
-	// CaughtUp is true if it is a standby that is not ready but lacks at most the primary's last 10 s of writes.
-	CaughtUp bool `json:"caught_up,omitempty"`
-	// ReadOnly is true if the resource's agent reports that it is running as a standby.
-	ReadOnly bool `json:"read_only,omitempty"`
-	// Probed is the number of probe results that this leader has received since the
-	// resource first became ready. Passed is the number of those that passed.
-	Probed int `json:"probed,omitempty"`
-	Passed int `json:"passed,omitempty"`
-	// Avoided is the largest reduction of the resource's weight by any router, in
-	// permille. Routers reduce it during slow start and when the resource performs worse
-	// than its peers.
-	Avoided int `json:"avoided,omitempty"`
-	// StoppedByShutdown is true if the resource was active when its host shut down, and has
-	// not run since.
-	StoppedByShutdown bool `json:"stopped_by_shutdown,omitempty"`
-	// DataSize is the number of bytes that a standby would copy from it, or 0 if unknown.
-	DataSize int64 `json:"data_size,omitempty"`
-	// DataEmpty is forestall.Observed.DataEmpty.
-	DataEmpty bool `json:"data_empty,omitempty"`
-	// Unfenceable is the last reason that its agent gave why lease expiry would not stop it.
-	Unfenceable string `json:"unfenceable,omitempty"`
-	// Mismatch is forestall.DataState.Mismatch.
-	Mismatch string `json:"mismatch,omitempty"`
-	// Glass describes who promoted the resource with break-glass and why. It is empty
-	// otherwise.
-	Glass string    `json:"glass,omitempty"`
-	At    time.Time `json:"at"` // time of the newest observation; zero if there is none
-}
+type Observation = facts.Observation
 
 // NodeObservation holds the leader's observations of a node.
 type NodeObservation struct {
@@ -176,3 +111,6 @@ type NodeObservation struct {
 	// ShutdownSince is when the node announced its shutdown, or zero.
 	ShutdownSince time.Time `json:"shutdown_since,omitzero"`
 }
+
+// FenceWatchdog is the Fence of a node that has an armed watchdog and no working fence device.
+const FenceWatchdog = facts.FenceWatchdog

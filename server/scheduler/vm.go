@@ -6,32 +6,13 @@ import (
 	"slices"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/server/internal/facts"
 )
 
-// vmPolicy returns the policy rules that take precedence for a group of VMs. They move the VM
-// itself to another node. A risk inside the guest is left to the general policy, which
-// activates a standby.
-func (k *situation) vmPolicy() []rule {
-	if !k.isVM() || k.source == nil || k.blockedByOperation() {
-		return nil
-	}
-	return []rule{
-		k.pauseRule(),
-		{"failed-relocate", true, (*situation).needsRelocation, (*situation).restartElsewhere},
-		{ClassReset, false, (*situation).resettable, (*situation).resetGuest},
-		{"failed-guest", false, func(k *situation) bool { return k.singleVM() && k.failed() && !k.exited(k.source) }, (*situation).awaitGuest},
-		{"risk-migrate", false, (*situation).evacuating, (*situation).evacuate},
-		{"risk-guest", false, func(k *situation) bool { return k.singleVM() && !k.failed() && k.atRisk() && k.scored(k.source) }, (*situation).keepGuest},
-		{"failback", true, func(k *situation) bool { return k.failbackDue() && len(k.standbysIn(k.in.Spec.Home)) == 0 }, (*situation).migrateHome},
-		{"anti-affinity", true, func(k *situation) bool { return k.conflicting() != nil }, (*situation).separate},
-		{"steady", false, func(k *situation) bool { return k.singleVM() && !k.failed() && k.scored(k.source) }, (*situation).evacuate},
-	}
-}
-
-func (k *situation) isVM() bool { return k.in.Spec.Capabilities().Migration != nil }
+func (k *situation) isVM() bool { return k.can.Migration != nil }
 
 // singleVM reports whether the group has one VM, which no other can replace.
-func (k *situation) singleVM() bool { return k.isVM() && k.in.Spec.WriterPolicy != forestall.Multi }
+func (k *situation) singleVM() bool { return k.isVM() && !k.multiWriter() }
 
 // relocates reports whether p moves its source to another node.
 func (p proposal) relocates() bool {
@@ -45,7 +26,7 @@ func (k *situation) needsRelocation() bool {
 	if !k.failed() || len(k.standby) > 0 {
 		return false
 	}
-	if !k.node(m).Connected || m.Seen != nil && (m.Seen.Silent || m.Seen.Isolated) {
+	if k.cutOff(m) {
 		// Prefer a new instance for interchangeable VMs, because that does not require powering
 		// off the host.
 		return !k.stateless() || k.placeReplacement(k.standbyRules()).node == ""
@@ -142,29 +123,21 @@ func (k *situation) placeVM(kind forestall.OperationKind, m *Member, env foresta
 		searched = append(searched, e.ID)
 		full := e.ID != m.Environment && e.Capacity > 0 && e.Used >= e.Capacity
 		for _, n := range e.Nodes {
-			avoided := k.holdOnNode(e.ID, n.ID) != nil || k.insideVM(n.ID)
-			unavailable := !n.Connected || n.shuttingDown() || n.Late || n.Used >= n.Slots
-			excluded := n.ID != only && (only != "" || avoided) || !k.in.Spec.Selects(n.in(e.ID))
-			if n.ID == m.Node || full || unavailable || excluded || only == "" && !memory.admits(n) {
+			if full || !k.admitsVM(m, e.ID, n, only) || only == "" && !memory.admits(n) {
 				continue
 			}
-			rank := []int{0, k.takeoverRank(kind, n.ID, m.ID), n.Risk, k.resourcesOn(n.ID) + k.conflictsOn(n.ID), 0, n.Starting, k.memoryRank(n), 1000 * n.Used / n.Slots}
-			for _, failed := range k.attempt(kind).Nodes {
-				if failed == n.ID {
-					rank[0]++
-				}
-			}
-			if e.ID != m.Environment {
-				rank[4] = 1
+			rank := []int{
+				k.failuresOn(kind, n.ID), k.takeoverRank(kind, n.ID, m.ID), n.Risk, k.resourcesOn(n.ID) + k.conflictsOn(n.ID),
+				count(e.ID != m.Environment), n.Starting, k.memoryRank(n), 1000 * n.Used / n.Slots,
 			}
 			if eligible++; best == nil || slices.Compare(rank, best) < 0 {
 				best, p.env, p.node = rank, e.ID, n.ID
 			}
 		}
 	}
-	value := fmt.Sprintf("%d other nodes in %s are eligible", eligible, cmp.Or(names(searched), string(env)))
+	value := fmt.Sprintf("%d other nodes in %s are eligible", eligible, cmp.Or(facts.Names(searched), string(env)))
 	if only != "" {
-		value = fmt.Sprintf("%s is %s", only, negateUnless(eligible > 0, "an eligible node in "+names(searched)))
+		value = fmt.Sprintf("%s is %s", only, negateUnless(eligible > 0, "an eligible node in "+facts.Names(searched)))
 	}
 	p.checks = []forestall.Guard{guard("destination-capacity", eligible > 0, value,
 		fmt.Sprintf("a connected node other than %s, with a free slot and not in maintenance", m.Node), "add a hypervisor, or list its environment in libvirt.migration.environments")}
@@ -175,29 +148,14 @@ func (k *situation) placeVM(kind forestall.OperationKind, m *Member, env foresta
 	return p
 }
 
-func (k *situation) insideVM(n forestall.NodeID) bool {
-	return slices.ContainsFunc(k.in.Members, func(m Member) bool { return k.in.Spec.GuestNode(m.Resource) == n })
+// admitsVM reports whether m may move to n in env. only is the node that an operator has named, if any.
+func (k *situation) admitsVM(m *Member, env forestall.EnvironmentID, n NodeInfo, only forestall.NodeID) bool {
+	chosen := n.ID == only || only == "" && k.holdOnNode(env, n.ID) == nil && !k.insideVM(n.ID)
+	return chosen && n.ID != m.Node && n.canHost() && !n.Late && k.in.Spec.Selects(n.in(env))
 }
 
-// vmGuards returns the guards of a proposal that relocates a VM.
-func (k *situation) vmGuards(p proposal) []check {
-	all := []check{operation, movable}
-	for _, g := range p.place.checks {
-		all = append(all, func(*situation, proposal) forestall.Guard { return g })
-	}
-	switch failover := p.kind == forestall.Failover; {
-	case k.in.Asked != nil && failover:
-		return append([]check{sourceValid}, append(all, stoppable, hold)...)
-	case k.in.Asked != nil:
-		return append([]check{sourceValid}, append(all, coolDown, hold, storm)...)
-	case failover:
-		return slices.Concat(all, []check{stoppable, stillFailing, retry, hold}, k.failoverOrderGuards(), []check{autonomous})
-	case p.elective:
-		all = append(all, keepsApart)
-	default:
-		all = append([]check{prediction, evacuationSuspicion, freshness, cause, moveRemovesRisk, benefit}, all...)
-	}
-	return slices.Concat(all, []check{saferNode, coolDown, retry, hold, window, storm}, k.migrationBudgets(p), []check{autonomous})
+func (k *situation) insideVM(n forestall.NodeID) bool {
+	return slices.ContainsFunc(k.in.Members, func(m Member) bool { return k.in.Spec.GuestNode(m.Resource) == n })
 }
 
 // saferNode checks that the destination is not at risk too.
@@ -219,34 +177,10 @@ func movable(k *situation, p proposal) forestall.Guard {
 		return guard(name, false, "driver "+k.in.Spec.Driver+" does not run VMs", limit, "use forestall group switchover "+string(k.in.Spec.ID))
 	case m == nil || m.VM.Definition == "":
 		return guard(name, false, "its node has not reported the domain's definition", limit, "check that the domain exists on that node and was not moved with virsh")
-	case p.kind == forestall.Failover && !k.in.Spec.Capabilities().SharedStorage:
-		return guard(name, false, fmt.Sprintf("the disks of %s exist only on %s", m.Resource.ID, m.Node), limit, "use shared storage; a VM with local disks returns only with its host")
+	case p.kind == forestall.Failover && !k.can.SharedStorage:
+		return guard(name, false, fmt.Sprintf("the disks of %s exist only on %s", m.ID, m.Node), limit, "use shared storage; a VM with local disks returns only with its host")
 	}
 	return guard(name, true, "its definition is stored", limit, "")
-}
-
-// stoppable checks that a failover can prove that the VM has stopped (safety rule 1).
-func stoppable(k *situation, p proposal) forestall.Guard {
-	const name, limit = "writer-policy", "a VM that can be fenced"
-	var off forestall.NodeID
-	if k.in.Asked != nil {
-		off = k.in.Asked.PoweredOff
-	}
-	switch m := p.source; {
-	case m == nil:
-		return guard(name, true, "no VM is active", limit, "")
-	case off != "" && (off != m.Node || k.node(m).Connected):
-		return guard(name, false, fmt.Sprintf("%s is on %s, whose agent is %s", m.Resource.ID, m.Node, negateUnless(k.node(m).Connected, "connected")), limit, "pass --powered-off only for the VM's own, unreachable node")
-	case off != "":
-		return guard(name, true, fmt.Sprintf("%s confirmed that %s is powered off", k.in.Asked.By, off), limit, "")
-	case k.powerFence(m) != "":
-		return guard(name, true, k.powerFence(m), limit, "")
-	case k.node(m).Connected && k.observed(m) && !m.Seen.Silent:
-		return guard(name, true, fmt.Sprintf("the agent on %s stops %s", m.Node, m.Resource.ID), limit, "")
-	default:
-		return guard(name, false, fmt.Sprintf("%s has no working fence device, so nothing proves that %s has stopped", m.Node, m.Resource.ID), limit,
-			fmt.Sprintf("configure fencing for %[1]s in server.yaml, or self_fence in its agent.yaml; if it is lost, power it off and run forestall group failover %s --powered-off %[1]s", m.Node, k.in.Spec.ID))
-	}
 }
 
 // describeMove describes a proposal that relocates a VM.
@@ -256,9 +190,9 @@ func describeMove(p proposal) string {
 	case p.source == nil:
 		return "move the VM"
 	case p.kind == forestall.Failover:
-		return fmt.Sprintf("fence %s on %s and restart it on %s", p.source.Resource.ID, p.source.Node, to)
+		return fmt.Sprintf("fence %s on %s and restart it on %s", p.source.ID, p.source.Node, to)
 	}
-	return fmt.Sprintf("live-migrate %s from %s to %s", p.source.Resource.ID, p.source.Node, to)
+	return fmt.Sprintf("live-migrate %s from %s to %s", p.source.ID, p.source.Node, to)
 }
 
 // plannerLibvirt returns only the libvirt settings that the planner uses, because each
@@ -272,3 +206,7 @@ func plannerLibvirt(l *forestall.LibvirtSpec) *forestall.LibvirtSpec {
 		Memory: l.Memory, State: l.State, ResetAfter: l.ResetAfter, AntiAffinity: l.AntiAffinity,
 	}
 }
+
+func (k *situation) guestFailed() bool   { return k.singleVM() && k.failed() && !k.exited(k.source) }
+func (k *situation) singleVMWorks() bool { return k.singleVM() && !k.failed() && k.scored(k.source) }
+func (k *situation) guestAtRisk() bool   { return k.singleVMWorks() && k.atRisk() }

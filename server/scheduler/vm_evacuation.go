@@ -80,10 +80,7 @@ func (c *fleetTotals) joinsEvacuation(op forestall.Operation) bool {
 	return joins
 }
 
-// migrationBudgets returns the budget guards of an automatic migration.
-func (k *situation) migrationBudgets(p proposal) []check {
-	if !p.elective && slices.Contains(k.in.VM.Evacuating, p.source.Node) {
-		return nil
-	}
-	return []check{budgetDomain, budgetFleet}
+// startsEvacuation reports whether p is the first migration off its node, which alone uses the budgets.
+func startsEvacuation(k *situation, p proposal) bool {
+	return !slices.Contains(k.in.VM.Evacuating, p.source.Node)
 }

@@ -37,9 +37,8 @@ func (c *fleetTotals) recentResets(g forestall.Group) (n int) {
 // resettable reports whether the guest of a running VM responds to no node, including its own.
 // Probes that fail only on other nodes indicate the network.
 func (k *situation) resettable() bool {
-	m := k.source
-	return k.in.Spec.Libvirt.ResetAfter > 0 && k.failed() && k.reporting(m) && k.running(m) &&
-		m.Seen.unresponsive() && !m.Seen.Ready && m.Seen.Paused == ""
+	m, is := k.source, k.condition(k.source)
+	return k.in.Spec.Libvirt.ResetAfter > 0 && k.failed() && k.reporting(m) && is.Runs() && is.Hangs() && !is.Ready && is.Paused == ""
 }
 
 // resetGuest resets the guest once it has hung for libvirt.reset_after. That time doubles with each

@@ -33,7 +33,7 @@ func (k *situation) applyDesiredState() proposal {
 		return proposal{why: fmt.Sprintf("%s; to start the VM, run forestall group start %s", p.why, k.in.Spec.ID)}
 	case !k.agentAvailable(m) || !k.running(m) && !k.exited(m):
 		return proposal{why: fmt.Sprintf("%s, but %s does not report the state of %s; it is shut down when that node does", p.why, m.Node, m.ID)}
-	case k.pauseOf(m) != "":
+	case k.condition(m).Paused != "":
 		return proposal{why: fmt.Sprintf("%s, but a paused guest cannot shut down; run virsh resume %s on %s, or virsh destroy to discard its memory", p.why, m.VM.Domain, m.Node)}
 	}
 	return p
@@ -43,7 +43,3 @@ func (k *situation) applyDesiredState() proposal {
 func notStopped(k *situation, _ proposal) forestall.Guard {
 	return guard("source", false, "libvirt.state is stopped", "a VM that should run", "run forestall group start "+string(k.in.Spec.ID))
 }
-
-// awaitsStart reports whether r is a stopped VM that its own node can start. Otherwise, one that
-// should run is assessed like any VM whose host may be lost.
-func awaitsStart(r *forestall.Resource, v View) bool { return r.Stopped && !v.Seen[r.ID].Silent }

@@ -9,7 +9,7 @@ const HeartbeatObserver forestall.NodeID = "the heartbeat check"
 // allowedTier returns tier, or Cold for a single-writer worker, which would be a second writer
 // as soon as it ran.
 func (k *situation) allowedTier(tier forestall.Tier) forestall.Tier {
-	if k.in.Status.Worker && !k.fixedMembers() && k.in.Spec.WriterPolicy != forestall.Multi {
+	if k.in.Status.Worker && !k.can.FixedMembers && !k.multiWriter() {
 		return forestall.Cold
 	}
 	return tier
@@ -17,7 +17,7 @@ func (k *situation) allowedTier(tier forestall.Tier) forestall.Tier {
 
 // defaultTier is forestall.GroupSpec.DefaultTier, which needs sections that the snapshot omits.
 func (k *situation) defaultTier() forestall.Tier {
-	if k.in.Status.Worker && !k.fixedMembers() {
+	if k.in.Status.Worker && !k.can.FixedMembers {
 		return forestall.Cold
 	}
 	return forestall.Hot

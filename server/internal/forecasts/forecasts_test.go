@@ -28,7 +28,9 @@ type leaderFixture struct {
 
 func newLeader(tb testing.TB, nodes int) *leaderFixture {
 	l := &leaderFixture{tb: tb, state: fsm.New(), now: time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)}
-	l.apply(fsm.InitCluster{ID: "c1", LeaseTTL: 4 * time.Second}, fsm.PutEnvironment{Environment: forestall.Environment{ID: "east", FailureDomain: []string{"east"}}})
+	l.apply(fsm.InitCluster{ID: "c1", LeaseTTL: 4 * time.Second}, fsm.PutEnvironment{Environment: forestall.Environment{ID: "east", FailureDomain: []string{"east"}}},
+		fsm.PutEnvironment{Environment: forestall.Environment{ID: "west", FailureDomain: []string{"west"}}},
+		fsm.PutNode{Node: forestall.Node{ID: "w", Environment: "west", Address: "10.0.0.2", Slots: 2, InstanceID: "w"}})
 	for i := range nodes {
 		node, group := forestall.NodeID(fmt.Sprint("n", i)), forestall.GroupID(fmt.Sprint("g", i))
 		resource, op := forestall.ResourceID(group+"-1"), forestall.OperationID(group+"-op")
@@ -42,7 +44,7 @@ func newLeader(tb testing.TB, nodes int) *leaderFixture {
 			fsm.PutNode{Node: forestall.Node{ID: node, Environment: "east", Address: "10.0.0.1", Slots: 2, InstanceID: string(node)}},
 			fsm.PutGroup{Spec: forestall.GroupSpec{
 				ID: group, Kind: forestall.Service, Driver: "fake", Home: "east", WriterPolicy: forestall.Multi,
-				Standbys: []forestall.StandbyRule{{Environment: "east"}}, Policy: forestall.Policy{Autonomy: forestall.Observe},
+				Standbys: []forestall.StandbyRule{{Environment: "west"}}, Policy: forestall.Policy{Autonomy: forestall.Observe},
 			}},
 		)
 		g, _ := l.state.Group(group)

@@ -28,9 +28,7 @@ type action struct {
 // viewer is the signature of Fleet.View, which returns the planner's view of a group.
 type viewer = func(fsm.State, forestall.GroupID, time.Time) scheduler.View
 
-const alertOnlyPrefix = "alert only: "
-
-func alertOnly(why string) action { return action{summary: alertOnlyPrefix + why} }
+func alertOnly(why string) action { return action{summary: "alert only: " + why} }
 
 // plan describes what Forestall will do about a forecast, combined over the active resources
 // that it affects.
@@ -65,140 +63,133 @@ func earlier(a, b time.Time) time.Time {
 	return a
 }
 
-// actionFor describes what the policy of r's group does about forecast f: the remedy command
-// that it runs first, if any, and then the standby and the move.
+// actionFor asks the planner what it will do about forecast f for the group of r, and describes that.
 func actionFor(s fsm.State, view viewer, f *forestallpb.SeriesForecast, r forestall.Resource, now time.Time) action {
-	g, _ := s.Group(r.Group)
-	policy := g.Spec.WithDefaults().Policy
 	switch {
 	case f.GetStatus() != outlook.RunningOut && f.GetValue() >= f.GetLimit():
 		return alertOnly("it has reached its limit")
 	case f.GetStatus() != outlook.RunningOut:
 		return alertOnly("it is not forecast to reach its limit")
-	case policy.Prediction == "off":
-		return alertOnly("policy.prediction is off")
 	}
 	var v scheduler.View
 	if view != nil {
 		v = view(s, r.Group, now)
 	}
-	names := seriesNames(f, v.Scores[r.ID].Disk)
-	move := moveFor(s, v, f, names[0], r, now)
-	i := slices.IndexFunc(g.Spec.Remedies, func(c forestall.RemedySpec) bool { return slices.ContainsFunc(names, c.Matches) })
-	if i < 0 {
-		return move
-	}
-	signal := g.Spec.Remedies[i].Signal
-	if until, _ := scheduler.SuspendedUntil(g.Remedies, signal, forestall.RemedyCommand); until.After(f.GetEarliest().AsTime()) {
-		move.summary += "; the command for " + signal + " is suspended because it did not help"
-		return move
-	}
-	command := permitted(policy, forestall.Remedy, "run the command for "+signal)
-	if why, none := strings.CutPrefix(move.summary, alertOnlyPrefix); none {
-		// No move follows the remedy command, so an operator is still needed if the command fails.
-		move.summary = command.summary + "; no move follows: " + why
-	} else {
-		move.summary = command.summary + "; if the risk remains, " + move.summary
-	}
-	return move
-}
-
-// seriesNames returns the planner's name for the series of f, and then any other name that it has.
-// A resource and its host have different names for one file system.
-func seriesNames(f *forestallpb.SeriesForecast, disk scheduler.Disk) []string {
-	const host = "host." + scheduler.DiskSeries
-	if size := float64(disk.Size); f.GetSeries() == host && math.Abs(f.GetLimit()-size) <= size/100 {
-		return []string{scheduler.DiskSeries, host}
-	}
-	return []string{f.GetSeries()}
-}
-
-func moveFor(s fsm.State, v scheduler.View, f *forestallpb.SeriesForecast, series string, r forestall.Resource, now time.Time) action {
 	g, _ := s.Group(r.Group)
-	policy, can := g.Spec.WithDefaults().Policy, g.Spec.Capabilities()
-	hasStandby := slices.ContainsFunc(s.ResourcesOf(r.Group), func(m forestall.Resource) bool { return m.Role == forestall.RoleStandby && !m.Standby.NoPromotion })
-	kind, verb := forestall.Switchover, "switch over"
-	switch {
-	case f.GetCause() != string(forestall.CauseHost):
-		return alertOnly("a move would not help")
-	case can.Migration != nil && g.Spec.WriterPolicy != forestall.Multi:
-		if kind, verb = forestall.Migrate, "migrate"; f.GetResource() != "" && !strings.HasPrefix(f.GetSeries(), "hypervisor.") {
-			return alertOnly("a migration would not help")
+	forecast := scheduler.Forecast{
+		Resource: r.ID, Cause: forestall.CauseClass(f.GetCause()), Until: f.GetLatest().AsTime(),
+		Hypervisor: f.GetResource() == "" || strings.HasPrefix(f.GetSeries(), "hypervisor."),
+	}
+	forecast.Series, forecast.Alias = seriesNames(f, v.Scores[r.ID].Disk)
+	var standby time.Time
+	standby, forecast.MoveFrom, forecast.Deadline = deadlines(s, g.Spec, f, float64(v.Seen[r.ID].DataSize), now)
+	response := scheduler.NewSurvey(s, v, now).Respond(g, forecast)
+
+	a := describeMove(response, len(g.Spec.Policy.Windows) > 0)
+	if response.Moves {
+		a.move = forecast.MoveFrom
+		if slices.ContainsFunc(response.Steps, isStandby) {
+			a.standby = standby
 		}
-	case !hasStandby && len(g.Spec.Standbys) == 0:
-		return alertOnly("the group has no standby rule")
 	}
-	standby, move := deadlines(s, g.Spec, f, float64(v.Seen[r.ID].DataSize), now)
-	if until, _ := scheduler.SuspendedUntil(g.Remedies, series, forestall.RemedyByMoving(series)); until.Before(move) {
-		g.Remedies = nil
+	i := slices.IndexFunc(response.Steps, func(step scheduler.ResponseStep) bool { return step.Kind == forestall.Remedy })
+	if i < 0 {
+		a.summary += response.Note
+		return a
 	}
-	if cure := scheduler.WouldCure(s, v, g, r.ID, series, f.GetLatest().AsTime().Sub(now), now); !cure.OK {
-		return alertOnly(cure.Value)
+	command := permitted(response.Steps[i].Autonomy, "run the command for "+response.Steps[i].Signal)
+	if response.Moves {
+		a.summary = command + "; if the risk remains, " + a.summary
+	} else { // an operator is still needed if the command fails
+		a.summary = command + "; no move follows: " + obstacle(response)
 	}
-	if len(policy.Windows) > 0 {
+	return a
+}
+
+func isStandby(step scheduler.ResponseStep) bool { return step.Kind == forestall.PreProvision }
+
+// describeMove describes the standby and the move of a response, at the lowest autonomy among them.
+func describeMove(r scheduler.Response, windows bool) action {
+	if !r.Moves {
+		return alertOnly(obstacle(r))
+	}
+	verb := "switch over"
+	if r.Steps[len(r.Steps)-1].Kind == forestall.Migrate {
+		verb = "migrate"
+	}
+	if windows {
 		verb += " in a permitted window"
 	}
-	if kind == forestall.Migrate || hasStandby {
-		standby = time.Time{}
-	} else {
+	if slices.ContainsFunc(r.Steps, isStandby) {
 		verb = "provision a standby, then " + verb
 	}
-	a := permitted(policy, kind, verb)
-	a.standby, a.move = standby, move
-	return a
-}
-
-// permitted describes an operation according to the group's autonomy: it is run, proposed for
-// approval, recommended or only observed.
-func permitted(policy forestall.Policy, kind forestall.OperationKind, verb string) (a action) {
-	switch cmp.Or(policy.AutonomyFor[kind], policy.Autonomy) {
-	case forestall.Auto:
-		a.summary, a.automatic = verb, true
-	case forestall.Approve:
-		a.summary = "ask for approval to " + verb
-	case forestall.Recommend:
-		a.summary = "recommend to " + verb
-	default:
-		a.summary = "observe only; it would " + verb
+	for _, a := range []forestall.Autonomy{forestall.Observe, forestall.Recommend, forestall.Approve} {
+		if slices.ContainsFunc(r.Steps, func(step scheduler.ResponseStep) bool { return step.Kind != forestall.Remedy && step.Autonomy == a }) {
+			return action{summary: permitted(a, verb)}
+		}
 	}
-	return a
+	return action{summary: verb, automatic: true}
 }
 
-// deadlines returns when the score reaches the thresholds for a standby and for a move. data is the
-// size of the group's data in bytes, or 0 if unknown.
-func deadlines(s fsm.State, spec forestall.GroupSpec, f *forestallpb.SeriesForecast, data float64, now time.Time) (standby, move time.Time) {
+// obstacle explains why a response has no move.
+func obstacle(r scheduler.Response) string {
+	switch {
+	case r.Blocked.Class == "prediction-off":
+		return "policy.prediction is off"
+	case r.Blocked.Class == "risk-guest":
+		return "a migration would not help"
+	case slices.Contains([]string{"workload", "path", "sensor"}, r.Blocked.Class):
+		return "a move would not help"
+	case r.Veto == nil && r.Blocked.Class == "prepared":
+		return "the group has no ready standby, and no standby rule adds one"
+	case r.Veto == nil:
+		return "the group is not in a state to move; see forestall explain"
+	case r.Veto.Name == "remedy":
+		return r.Veto.Value
+	}
+	return fmt.Sprintf("blocked by guard %s: %s", r.Veto.Name, r.Veto.Value)
+}
+
+// permitted describes an operation according to its autonomy: it is run, proposed for approval,
+// recommended or only observed.
+func permitted(a forestall.Autonomy, verb string) string {
+	switch a {
+	case forestall.Auto:
+		return verb
+	case forestall.Approve:
+		return "ask for approval to " + verb
+	case forestall.Recommend:
+		return "recommend to " + verb
+	}
+	return "observe only; it would " + verb
+}
+
+// seriesNames returns the planner's name for the series of f, and any other name that it has.
+// A resource and its host have different names for one file system.
+func seriesNames(f *forestallpb.SeriesForecast, disk scheduler.Disk) (series, alias string) {
+	const host = "host." + scheduler.DiskSeries
+	if size := float64(disk.Size); f.GetSeries() == host && math.Abs(f.GetLimit()-size) <= size/100 {
+		return scheduler.DiskSeries, host
+	}
+	return f.GetSeries(), ""
+}
+
+// deadlines returns when the score reaches the thresholds for a standby and for a move, and the last
+// time at which that move can begin. data is the size of the group's data in bytes, or 0 if unknown.
+func deadlines(s fsm.State, spec forestall.GroupSpec, f *forestallpb.SeriesForecast, data float64, now time.Time) (standby, move, last time.Time) {
 	if data == 0 && strings.HasSuffix(f.GetSeries(), "disk.used") {
 		data = f.GetValue()
 	}
 	due := func(failure time.Time, lead time.Duration) time.Time {
 		return now.Add(max(0, failure.Sub(now)-lead)).Truncate(time.Second)
 	}
-	if horizon := spec.Policy.Horizon.D(); horizon > 0 {
-		return due(f.GetExpected().AsTime(), horizon), due(f.GetLatest().AsTime(), horizon)
-	}
 	took, earliest := evidence.Durations(s, spec, data), f.GetEarliest().AsTime()
 	standbyLead, moveLead := took.Leads(nil, now)
-	move = due(earliest, moveLead)
-	if opens := lastWindow(spec.Policy.Windows, now, move); !opens.IsZero() {
-		move = opens
+	last = due(earliest, moveLead)
+	if horizon := spec.Policy.Horizon.D(); horizon > 0 {
+		move = due(f.GetLatest().AsTime(), horizon)
+		return due(f.GetExpected().AsTime(), horizon), move, slices.MaxFunc([]time.Time{move, last}, time.Time.Compare)
 	}
-	return due(move, standbyLead-moveLead), move
-}
-
-// lastWindow returns when the last window before deadline opens, but not before now. It returns
-// the zero time if there is none.
-func lastWindow(windows []forestall.Window, now, deadline time.Time) (last time.Time) {
-	for _, w := range windows {
-		start, err := time.Parse("15:04", w.Start)
-		first := deadline.UTC().Truncate(24 * time.Hour).Add(time.Duration(start.Hour())*time.Hour + time.Duration(start.Minute())*time.Minute)
-		for day := 0; err == nil && day <= 8; day++ {
-			if from, until, ok := w.Open(first.AddDate(0, 0, -day)); ok && !from.After(deadline) && until.After(now) && from.After(last) {
-				last = from
-			}
-		}
-	}
-	if !last.IsZero() && last.Before(now) {
-		return now
-	}
-	return last
+	move = cmp.Or(scheduler.LastWindow(spec.Policy.Windows, now, last), last)
+	return due(move, standbyLead-moveLead), move, last
 }
