@@ -12,10 +12,10 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// withRequest returns the fixture situations[situation], with an operator's request for an
+// withRequest returns the fixture situations[input], with an operator's request for an
 // operation of the given kind.
-func withRequest(situation, kind forestall.OperationKind) Snapshot {
-	in := situations[situation]()
+func withRequest(input, kind forestall.OperationKind) Snapshot {
+	in := situations[input]()
 	in.Asked = &Request{By: "ann", Reason: "new kernel", Kind: kind}
 	return in
 }
