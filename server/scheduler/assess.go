@@ -1,12 +1,16 @@
 package scheduler
 
 import (
-	"slices"
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/server/fsm"
-	"github.com/forestall/forestall/server/internal/facts"
+	"github.com/forestall/forestall/server/scheduler/internal/health"
+)
+
+type (
+	// ModelPredictions holds the predictions of all models for one active resource.
+	ModelPredictions = health.ModelPredictions
 )
 
 // Assess returns the commands that follow from the leader's observations: changes of health
@@ -14,231 +18,35 @@ import (
 // withdrawal of outdated proposals. It returns none if nothing changed. The caller must
 // propose each command separately, so that a rejected one does not affect the others.
 func Assess(s fsm.State, v View, now time.Time) []fsm.Command {
-	return AssessGroups(s, v, s.GroupIDs(), now)
+	return health.Assess(s, v, now)
 }
 
 // AssessGroups is like Assess for the given groups only. v need not cover the others.
 func AssessGroups(s fsm.State, v View, groups []forestall.GroupID, now time.Time) []fsm.Command {
-	now = now.UTC().Round(0)
-	holds := s.HoldsAt(now)
-	var changes []fsm.Transition
-	var out, later []fsm.Command
-	for g := range s.GroupsIn(groups) {
-		op, _ := s.Operation(g.Operation)
-		members := assessGroup(s, v, &g, &op, holds, now)
-		for i := range members {
-			if t, ok := members[i].assess(); ok {
-				changes = append(changes, t)
-			}
-		}
-		later = append(later, evaluateRemedies(s, v, g, now)...)
-		continues := g.UnitMove != nil && op.ForGroup != "" // a move with dependent groups continues even if all of them are healthy
-		if why := withdrawalReason(s, v, &op, members, holds, now); why != "" && !continues {
-			later = append(later, s.Withdrawal(op.ID, why))
-		}
-	}
-	storms := stormCommands(s, changes, holds, now)
-	for _, t := range changes {
-		t.Code = s.Storable(t.Code)
-		out = append(out, t)
-	}
-	return slices.Concat(out, storms, later)
+	return health.AssessGroups(s, v, groups, now)
 }
 
-// assessGroup returns the resources of g whose health is assessed. op is its running operation.
-func assessGroup(s fsm.State, v View, g *forestall.Group, op *forestall.Operation, holds []forestall.Hold, now time.Time) []assessment {
-	// A group that is being released stops reporting, which is not a failure. After a state recovery,
-	// the stored resources may differ from the real ones.
-	if fsm.HandBackMode(*op) != "" || g.Recovery != nil {
-		return nil
-	}
-	spec, resources := g.Spec.WithDefaults(), s.ResourcesOf(g.Spec.ID)
-	stopping := spec.Stopped() || op.Kind == forestall.StopVM
-	writing := spec.WriterPolicy == forestall.Multi || slices.ContainsFunc(resources, func(r forestall.Resource) bool { return justServing(&r, v, now) })
-	all := make([]assessment, 0, len(resources))
-	for _, r := range resources {
-		if downOnPurpose(&r, op, stopping, v) {
-			continue
-		}
-		a := newAssessment(r, &spec, v, holds, now)
-		// The faults of a VM that should be stopped, and of a quarantined worker, are ignored. Their health
-		// still expires, because a healthy resource keeps its lost host from being fenced.
-		a.inMaintenance = a.inMaintenance || stopping || r.Phase == forestall.Quarantine && spec.IsWorker()
-		a.writerUnconfirmed = !writing
-		a.neededForFailover = !writing && r.Role == forestall.RoleStandby && mayBecomeWriter(s, &a)
-		all = append(all, a)
-	}
-	return all
+// Predictions returns the predictions for every active resource that has not failed and is
+// not in maintenance or being moved.
+func Predictions(s fsm.State, v View, now time.Time) []ModelPredictions {
+	return health.Predictions(s, v, now)
 }
 
-// justServing reports whether r is a working active instance that its own agent has just seen running.
-// Only half of facts.EvidenceTTL is allowed, so that a lost primary is noticed before its standby has been
-// unready for a whole TTL.
-func justServing(r *forestall.Resource, v View, now time.Time) bool {
-	seen := v.Seen[r.ID]
-	return r.IsActive() && r.Phase == forestall.Steady && r.Health != forestall.HealthFailed &&
-		facts.ConditionOf(r, false, &seen, now).Runs() && now.Sub(seen.At) <= facts.EvidenceTTL/2 && !seen.Unreachable
+// PredictionsOf is like Predictions for the given groups only.
+func PredictionsOf(s fsm.State, v View, groups []forestall.GroupID, now time.Time) []ModelPredictions {
+	return health.PredictionsOf(s, v, groups, now)
 }
 
-// downOnPurpose reports whether r is being restarted, has moved to a node that has not reported yet,
-// or is a stopped VM. A stopped VM that should run is assessed only if its host may be lost.
-func downOnPurpose(r *forestall.Resource, op *forestall.Operation, stopping bool, v View) bool {
-	return r.ID == fsm.Restarting(*op) || r.ID == op.Source && op.Relocates() && op.NoReturn || r.Stopped && (stopping || !v.Seen[r.ID].Silent)
+// Quiet reports whether the observations of a group require no action: every resource is
+// healthy and reporting, passes its probes and scores below all thresholds. Assess has no
+// command for a quiet group. Its plan changes only with the state or with time, as when a
+// drill becomes due.
+func Quiet(s fsm.State, v View, g forestall.Group, now time.Time) bool {
+	return health.Quiet(s, v, g, now)
 }
 
-// mayBecomeWriter reports whether a failover could promote the standby p, or is about to.
-func mayBecomeWriter(s fsm.State, p *assessment) bool {
-	claim, _ := s.Operation(p.Claim)
-	keptUp := p.is().Replication == facts.Flushing || p.is().Replication == facts.CaughtUp
-	if moves(claim.Kind) {
-		return p.Phase == forestall.Steady || s.Successor(p.Resource, keptUp)
-	}
-	return p.Claim == "" && s.Successor(p.Resource, keptUp)
-}
-
-// assessment holds a resource and all inputs that determine its health.
-type assessment struct {
-	forestall.Resource
-	neededForFailover bool // a standby that is needed because its primary is down
-	policy            forestall.Policy
-	score             *Score
-	seen              *Observation
-	leaderSince       time.Time // when the leader began to collect evidence; zero if unknown
-	inMaintenance     bool      // faults are ignored during maintenance
-	writerUnconfirmed bool      // its group has a single writer that is not confirmed to be running
-	now               time.Time
-
-	holdsData bool // its group is a replicated database
-}
-
-// newAssessment returns the inputs for r. spec must have its defaults.
-func newAssessment(r forestall.Resource, spec *forestall.GroupSpec, v View, holds []forestall.Hold, now time.Time) assessment {
-	p := assessment{Resource: r, policy: spec.Policy, holdsData: spec.Capabilities().HoldsData, leaderSince: v.Since, now: now}
-	if s, ok := v.Scores[r.ID]; ok && validScore(s) {
-		p.score = &s
-	}
-	if s, ok := v.Seen[r.ID]; ok {
-		p.seen = &s
-	}
-	p.inMaintenance = inMaintenance(&r, holds, now)
-	return p
-}
-
-func inMaintenance(r *forestall.Resource, holds []forestall.Hold, now time.Time) bool {
-	return slices.ContainsFunc(holds, func(h forestall.Hold) bool {
-		return h.Mode == forestall.Maintenance && (h.Until.IsZero() || h.Until.After(now)) && holdCoversResource(h, r)
-	})
-}
-
-// holdCoversResource reports whether the pause, maintenance or kill switch h applies to r.
-func holdCoversResource(h forestall.Hold, r *forestall.Resource) bool {
-	return h.Scope == forestall.ScopeFleet || h.Scope == forestall.ScopeGroup && h.Name == string(r.Group) ||
-		h.Scope == forestall.ScopeResource && h.Name == string(r.ID) || holdCovers(h, r.Environment, r.Node)
-}
-
-// is returns the resource's condition.
-func (p *assessment) is() facts.Condition {
-	return facts.ConditionOf(&p.Resource, p.holdsData, p.seen, p.now)
-}
-
-func (p *assessment) scored() bool { return p.score != nil && facts.Recent(p.score.At, p.now) }
-
-// notReporting reports whether the resource has no fresh score or observation. A resource that
-// has never reported to this leader counts only after the leader's warm-up.
-func (p *assessment) notReporting() bool {
-	if p.scored() || p.is().Observed {
-		return false
-	}
-	return p.score != nil || p.seen != nil || !p.leaderSince.IsZero() && p.leaderWarmedUp()
-}
-
-// leaderWarmedUp reports whether this leader has collected evidence for long enough that a
-// missing report is meaningful. It is true if leaderSince is unknown.
-func (p *assessment) leaderWarmedUp() bool { return p.now.Sub(p.leaderSince) > 2*facts.EvidenceTTL }
-
-// exited reports whether the resource should be running, but its own agent reports that all
-// its processes have exited.
-func (p *assessment) exited() bool {
-	hotStandby := p.Role == forestall.RoleStandby && p.Tier == forestall.Hot
-	shouldRun := p.IsActive() || hotStandby || p.Phase == forestall.Quarantine || p.Phase == forestall.Baseline
-	// Ignore an observation from before the last health transition, which has already accounted
-	// for it.
-	return p.is().Process == facts.Exited && shouldRun && p.seen.At.After(p.HealthSince)
-}
-
-// probesFailing reports whether some probes fail and none passes, or the resource is isolated.
-// Failures that began before the current phase, for example before a restart, are ignored for
-// the grace period.
-func (p *assessment) probesFailing() bool {
-	return p.is().Failing() && (!p.seen.FailingSince.Before(p.PhaseSince) || p.now.Sub(p.PhaseSince) >= p.policy.OnFailure.Grace.D())
-}
-
-// busyGrace is how long one command may block a server before it counts as hung.
-const busyGrace = time.Minute
-
-// failureConfirmed reports whether enough observers have seen the probes fail for the grace
-// period. A writer that still commits on existing sessions but rejects new ones, for lack of
-// CPU or connections, is only overloaded. A replacement would be overloaded too, and the
-// failover would drop those sessions.
-func (p *assessment) failureConfirmed() bool {
-	if !p.probesFailing() || p.is().Reach == facts.Overloaded || p.seen.FailingSince.IsZero() {
-		return false
-	}
-	f := p.policy.OnFailure
-	if p.seen.Busy {
-		f.Grace = max(f.Grace, forestall.Duration(busyGrace))
-	}
-	return len(p.seen.FailingFrom)+len(p.seen.Confirmed) >= f.Observers && p.now.Sub(p.seen.FailingSince) >= f.Grace.D()
-}
-
-// livenessNote describes any evidence that the resource is still alive, as a suffix for a
-// reason.
-func (p *assessment) livenessNote() string {
-	if p.seen.Commits {
-		return "; existing sessions can still commit"
-	}
-	if p.seen.Busy {
-		return "; it is running and may be executing a slow command"
-	}
-	return ""
-}
-
-// suspect reports whether k of the resource's last m scores reached the preprovision
-// threshold, and the score is based on at least two signals or a hard fault. It is false for a
-// standby that has just become ready, whose recent scores include the probes that failed while
-// it was starting.
-func (p *assessment) suspect() bool {
-	if p.Role == forestall.RoleStandby && p.now.Sub(p.PhaseSince) < facts.EvidenceTTL {
-		return false
-	}
-	return p.scored() && (p.score.Signals >= 2 || p.score.Hard) && sustainedAbove(p.score, p.policy.PreProvision, p.policy.Suspicion)
-}
-
-// cleared reports whether the resource has fresh reports, has not exited, fails no probe, and
-// has scored below the clear threshold for the hold-down.
-func (p *assessment) cleared() bool {
-	return p.scored() && p.is().Observed && !p.exited() && !p.notWriting() && p.is().Reach <= facts.Reachable && belowClear(p.score, p.policy)
-}
-
-// holdDown returns the time until which a recovered resource is not eligible as a destination.
-// The period doubles with each flap, up to a factor of 32.
-func (p *assessment) holdDown() time.Time {
-	return p.now.Add(p.policy.HoldDown.D() << min(p.Flaps, 5))
-}
-
-// stoppedStandby reports whether r is a standby that does not run, and so may have no score.
-func stoppedStandby(r *forestall.Resource) bool {
-	return r.Role == forestall.RoleStandby && (r.Tier == forestall.Warm || r.Tier == forestall.Cold)
-}
-
-func because(why string) string {
-	if why == "" {
-		return ""
-	}
-	return ": " + why
-}
-
-// notWriting reports whether the resource is a primary that runs, but is not confirmed to accept writes.
-func (p *assessment) notWriting() bool {
-	return p.is().Process == facts.Starting || p.is().Process == facts.ReadOnly && (p.holdsData || p.Phase == forestall.Steady)
+// OnlyLate reports whether some of a group's evidence is missing or stale, and the rest shows
+// no fault.
+func OnlyLate(s fsm.State, v View, g forestall.Group, now time.Time) (late bool) {
+	return health.OnlyLate(s, v, g, now)
 }

@@ -2,7 +2,6 @@ package scheduler
 
 import (
 	"fmt"
-	"strings"
 	"testing"
 	"time"
 
@@ -96,43 +95,5 @@ func TestNoScaleUpOutsideHomeEnvironment(t *testing.T) {
 	w.play("group shop instances=1\ncarrier shop-1 west-1\nsee shop-1 score=5\ntick 15\ngroup shop instances=2\ntick 60\n")
 	if n := len(w.s.ResourcesOf("shop")); n != 1 {
 		t.Errorf("the group has %d resources after a manual move, want 1\n%s", n, w.out.String())
-	}
-}
-
-// Any idle resource in the home environment counts, whatever its origin.
-func TestIdleResourceCountsTowardMissingInstances(t *testing.T) {
-	for name, change := range map[string]func(*Member){
-		"standby": func(*Member) {},
-		"provisioning": func(m *Member) {
-			m.Role, m.Phase, m.Claim = forestall.RoleNone, forestall.Provisioning, "op-0"
-		},
-		"unready": func(m *Member) { m.Role, m.Phase = forestall.RoleNone, forestall.Provisioning },
-		"failed":  func(m *Member) { m.Health = forestall.HealthFailed },
-	} {
-		in := base()
-		lowerScore(&in)
-		in.Spec.Instances, in.Spec.Standbys, in.Members = 2, nil, in.Members[:1]
-		m := standbyMember("shop-3", "east")
-		change(&m)
-		in.Members = append(in.Members, m)
-		if d := Decide(in); d.Operation == forestall.PreProvision || !strings.Contains(d.Reason, "1 of 2 instances") && d.Operation == "" {
-			t.Errorf("%s: %s %s: %s", name, d.Class, d.Operation, d.Reason)
-		}
-		in.Spec.Instances = 3
-		if d := Decide(in); d.Class != "place" || d.Operation != forestall.PreProvision {
-			t.Errorf("%s, and two are missing: %s %s: %s", name, d.Class, d.Operation, d.Reason)
-		}
-	}
-}
-
-func TestBlockedPlacementDoesNotBlockOtherOperations(t *testing.T) {
-	in := situations[forestall.Deprovision]() // has a surplus standby
-	in.Spec.Instances, in.Places[0].Nodes[0].Connected = 2, false
-	if d := Decide(in); d.Operation != forestall.Deprovision {
-		t.Errorf("%s: %s", d.Class, d.Reason)
-	}
-	in.Members = in.Members[:1]
-	if d := Decide(in); d.Class != "place" || d.Operation != "" || d.Vetoed() == nil {
-		t.Errorf("no other rule acts, so the vetoed placement must be returned: %s: %s", d.Class, d.Reason)
 	}
 }

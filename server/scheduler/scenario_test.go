@@ -15,11 +15,14 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/scheduler/internal/fixture"
+	"github.com/forestall/forestall/server/scheduler/internal/fleet"
+	"github.com/forestall/forestall/server/scheduler/internal/health"
+	"github.com/forestall/forestall/server/scheduler/internal/policy"
+	"github.com/forestall/forestall/server/scheduler/internal/situation"
 )
 
 var update = flag.Bool("update", false, "rewrite the expected output in testdata")
-
-var noon = time.Date(2026, 6, 1, 12, 0, 0, 0, time.UTC) // a Monday
 
 // TestScenarios runs testdata/*.txt against the real state machine. A line that begins with >
 // is the expected output of the lines before it. The commands are:
@@ -62,7 +65,7 @@ func TestScenarios(t *testing.T) {
 type world struct {
 	t       testing.TB
 	s       fsm.State
-	v       View
+	v       situation.View
 	now     time.Time
 	index   uint64
 	reports map[forestall.ResourceID]*report
@@ -74,15 +77,15 @@ type world struct {
 // report holds the evidence about a resource, which is repeated every second until it is
 // changed.
 type report struct {
-	score Score
-	seen  Observation
+	score situation.Score
+	seen  situation.Observation
 	since time.Time // when the probes began to fail
 }
 
 func newWorld(t testing.TB) *world {
 	w := &world{
-		t: t, s: fsm.New(), now: noon, reports: map[forestall.ResourceID]*report{}, last: map[forestall.GroupID]forestall.Decision{},
-		v: View{Scores: map[forestall.ResourceID]Score{}, Seen: map[forestall.ResourceID]Observation{}, Nodes: map[forestall.NodeID]NodeObservation{}, Activation: map[forestall.Tier]time.Duration{}, Since: noon.Add(-time.Hour)},
+		t: t, s: fsm.New(), now: fixture.Noon, reports: map[forestall.ResourceID]*report{}, last: map[forestall.GroupID]forestall.Decision{},
+		v: situation.View{Scores: map[forestall.ResourceID]situation.Score{}, Seen: map[forestall.ResourceID]situation.Observation{}, Nodes: map[forestall.NodeID]situation.NodeObservation{}, Activation: map[forestall.Tier]time.Duration{}, Since: fixture.Noon.Add(-time.Hour)},
 	}
 	w.must(fsm.InitCluster{ID: "test", LeaseTTL: 4 * time.Second, Rules: fsm.Newest})
 	for _, env := range []forestall.EnvironmentID{"east", "west"} {
@@ -96,8 +99,8 @@ func (w *world) environment(env forestall.EnvironmentID) {
 	w.must(fsm.PutEnvironment{Environment: forestall.Environment{ID: env, FailureDomain: []string{string(env)}, HourlyCost: 100}})
 	for _, n := range []string{"1", "2"} {
 		id := forestall.NodeID(string(env) + "-" + n)
-		w.must(fsm.PutNode{Node: forestall.Node{ID: id, Environment: env, Address: "127.0.0.1", Slots: 4, InstanceID: string(id), JoinedAt: noon}})
-		w.v.Nodes[id] = NodeObservation{Alive: true, Connected: true}
+		w.must(fsm.PutNode{Node: forestall.Node{ID: id, Environment: env, Address: "127.0.0.1", Slots: 4, InstanceID: string(id), JoinedAt: fixture.Noon}})
+		w.v.Nodes[id] = situation.NodeObservation{Alive: true, Connected: true}
 	}
 }
 
@@ -146,7 +149,7 @@ func (w *world) step(verb string, args []string) {
 	case "silent":
 		delete(w.reports, forestall.ResourceID(args[0]))
 	case "node":
-		w.v.Nodes[forestall.NodeID(args[0])] = NodeObservation{Alive: args[1] == "up", Connected: args[1] == "up"}
+		w.v.Nodes[forestall.NodeID(args[0])] = situation.NodeObservation{Alive: args[1] == "up", Connected: args[1] == "up"}
 	case "activation":
 		w.v.Activation[forestall.Tier(args[0])] = w.duration(args[1])
 	case "tick":
@@ -275,7 +278,7 @@ func (w *world) addActive(id forestall.ResourceID, node forestall.NodeID) {
 func (w *world) see(id forestall.ResourceID, args []string) {
 	s := w.reports[id]
 	if s == nil {
-		s = &report{score: Score{Signals: 2, Model: "told/1", Confident: 1000}, seen: Observation{Running: "yes", Ready: true, PassingFrom: []forestall.NodeID{"east-1", "west-1"}}}
+		s = &report{score: situation.Score{Signals: 2, Model: "told/1", Confident: 1000}, seen: situation.Observation{Running: "yes", Ready: true, PassingFrom: []forestall.NodeID{"east-1", "west-1"}}}
 		w.reports[id] = s
 	}
 	for _, a := range args {
@@ -326,7 +329,7 @@ func (w *world) tick() {
 		}
 		w.v.Scores[id], w.v.Seen[id] = sc, seen
 	}
-	for _, c := range Assess(w.s, w.v, w.now) {
+	for _, c := range health.Assess(w.s, w.v, w.now) {
 		switch c := c.(type) {
 		case fsm.Transition:
 			w.logf("%s %s %s%s: %s", c.Resource, c.Trigger, c.Health, c.Phase, c.Reason)
@@ -341,9 +344,9 @@ func (w *world) tick() {
 			w.t.Errorf("assess: %v\n%s", err, w.out.String())
 		}
 	}
-	for _, d := range Plan(w.s, w.v, w.now) {
-		if prev, ok := w.last[d.Group]; !ok || Changed(prev, d) {
-			if _, same, err := Rerun(d); err != nil || !same {
+	for _, d := range fleet.Plan(w.s, w.v, w.now) {
+		if prev, ok := w.last[d.Group]; !ok || policy.Changed(prev, d) {
+			if _, same, err := policy.Rerun(d); err != nil || !same {
 				w.t.Errorf("decision %s is not reproducible: %v", d.ID, err)
 			}
 			w.logf("%s %s: %s", d.Group, d.Class, d.Reason)
@@ -354,7 +357,7 @@ func (w *world) tick() {
 			continue
 		}
 		w.ops++
-		op := Start(d, forestall.OperationID(fmt.Sprintf("op-%d", w.ops)), w.s)
+		op := policy.Start(d, forestall.OperationID(fmt.Sprintf("op-%d", w.ops)), w.s)
 		op.Step = "begin"
 		if err := w.propose(fsm.ActorPlanner, fsm.StartOperation{Operation: op}); err != nil {
 			w.t.Errorf("the state machine rejected a planned operation: %v\n%s", err, w.out.String())

@@ -6,11 +6,12 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/scheduler/internal/situation"
 )
 
-// fleet returns a world with n services in east, alternating between its two hosts. Each has a
+// newFleet returns a world with n services in east, alternating between its two hosts. Each has a
 // standby in west.
-func fleet(t *testing.T, n int, options string) *world {
+func newFleet(t *testing.T, n int, options string) *world {
 	w := newWorld(t)
 	for node := range w.s.Nodes() {
 		node.Slots = 32
@@ -50,7 +51,7 @@ func (w *world) running(kind forestall.OperationKind) (groups []forestall.GroupI
 }
 
 func TestLostEnvironmentFailsOverConcurrently(t *testing.T) {
-	w := fleet(t, 10, "")
+	w := newFleet(t, 10, "")
 	w.each(0, 10, "see g%d-1 running=unknown failing=west-1,west-2")
 	w.play("tick 4\n")
 	w.wantStorm(true, "after the loss")
@@ -65,7 +66,7 @@ func TestStormModeThresholds(t *testing.T) {
 		total    int
 		want     bool
 	}{{[]int{0, 1}, 4, false}, {[]int{0, 1, 2}, 15, true}, {[]int{0, 1, 2}, 16, false}, {[]int{0, 2, 4, 6}, 8, false}} {
-		w := fleet(t, c.total, "autonomy=auto")
+		w := newFleet(t, c.total, "autonomy=auto")
 		for _, i := range c.degraded {
 			w.each(i, i+1, "see g%d-1 score=50 cause=host")
 		}
@@ -82,7 +83,7 @@ func TestStormModeIgnoresWorkloadAndLongTermForecasts(t *testing.T) {
 		"cause=host median=10m":         true,
 		"cause=workload":                true,
 	} {
-		w := fleet(t, 8, "autonomy=auto")
+		w := newFleet(t, 8, "autonomy=auto")
 		w.each(0, 3, "see g%d-1 score=50 "+forecast)
 		w.play("tick 5\n")
 		w.wantStorm(want, forecast)
@@ -92,7 +93,7 @@ func TestStormModeIgnoresWorkloadAndLongTermForecasts(t *testing.T) {
 }
 
 func TestStormModeIgnoresReportingGapsAndOldFailures(t *testing.T) {
-	w := fleet(t, 10, "")
+	w := newFleet(t, 10, "")
 	w.each(0, 10, "silent g%d-1")
 	w.play("tick 20\n")
 	w.wantStorm(false, "without reports")
@@ -105,7 +106,7 @@ func TestStormModeIgnoresReportingGapsAndOldFailures(t *testing.T) {
 }
 
 func TestStormModeEndsAfterAHealthyPeriod(t *testing.T) {
-	w := fleet(t, 4, "")
+	w := newFleet(t, 4, "")
 	w.each(0, 4, "see g%d-1 score=50 cause=host")
 	w.play("tick 600\n")
 	w.wantStorm(true, "while the resources are degraded")
@@ -124,7 +125,7 @@ func TestHigherPriorityGroupGetsLastSlot(t *testing.T) {
 	b, _ := w.s.Group("b")
 	b.Spec.Priority = 1
 	w.must(fsm.PutNode{Node: node}, fsm.PutGroup{Spec: b.Spec})
-	w.v.Nodes["east-1"] = NodeObservation{}
+	w.v.Nodes["east-1"] = situation.NodeObservation{}
 	w.play("see a-1 running=unknown failing=west-1,west-2\nsee b-1 running=unknown failing=west-1,west-2\ntick 3\n")
 	if got := w.running(forestall.PreProvision); len(got) != 1 || got[0] != "b" {
 		t.Errorf("replaced: %v\n%s", got, w.out.String())
@@ -132,7 +133,7 @@ func TestHigherPriorityGroupGetsLastSlot(t *testing.T) {
 }
 
 func TestDependenciesFailOverFirst(t *testing.T) {
-	w := fleet(t, 3, "")
+	w := newFleet(t, 3, "")
 	for i := range 2 { // g0 needs g1, which needs g2
 		g, _ := w.s.Group(forestall.GroupID(fmt.Sprint("g", i)))
 		g.Spec.DependsOn = []forestall.GroupID{forestall.GroupID(fmt.Sprint("g", i+1))}

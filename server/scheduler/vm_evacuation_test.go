@@ -8,6 +8,9 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/scheduler/internal/fleet"
+	"github.com/forestall/forestall/server/scheduler/internal/policy"
+	"github.com/forestall/forestall/server/scheduler/internal/situation"
 )
 
 // hypervisorsAtRisk returns a world with three VMs of 10 GiB on east-1, and one on east-2.
@@ -22,9 +25,9 @@ func hypervisorsAtRisk(t *testing.T, permille int, left time.Duration) *world {
 		}})
 		w.addActive(id, node)
 		w.must(fsm.SetVM{Resource: id, VM: forestall.VMInfo{Domain: string(id), Memory: 10 << 30, Definition: "stored"}})
-		w.v.Nodes[node] = NodeObservation{Alive: true, Connected: true, Risk: 90}
-		w.v.Seen[id] = Observation{Running: "yes", Ready: true, At: w.now}
-		w.v.Scores[id] = Score{
+		w.v.Nodes[node] = situation.NodeObservation{Alive: true, Connected: true, Risk: 90}
+		w.v.Seen[id] = situation.Observation{Running: "yes", Ready: true, At: w.now}
+		w.v.Scores[id] = situation.Score{
 			Permille: permille, Recent: slices.Repeat([]int{permille}, 32), Cause: forestall.CauseHost, Hypervisor: true, Signals: 2, At: w.now, LowerMS: left.Milliseconds(),
 		}
 	}
@@ -51,18 +54,18 @@ func TestHypervisorIsEvacuatedInParallel(t *testing.T) {
 			w.v.Nodes[id] = n
 		}
 		check := func(i int, d forestall.Decision) {
-			if firstVeto(d) != c.vetoes[i] || (d.Operation == forestall.Migrate) != (c.vetoes[i] == "") {
-				t.Errorf("%s: %s has veto %q, want %q: %s", name, d.Group, firstVeto(d), c.vetoes[i], d.Reason)
+			if policy.FirstVeto(d) != c.vetoes[i] || (d.Operation == forestall.Migrate) != (c.vetoes[i] == "") {
+				t.Errorf("%s: %s has veto %q, want %q: %s", name, d.Group, policy.FirstVeto(d), c.vetoes[i], d.Reason)
 			}
-			if _, identical, err := Rerun(d); !identical {
+			if _, identical, err := policy.Rerun(d); !identical {
 				t.Errorf("%s: the decision is not reproducible: %v", name, err)
 			}
 		}
-		for i, d := range Plan(w.s, w.v, w.now) {
+		for i, d := range fleet.Plan(w.s, w.v, w.now) {
 			check(i, d)
-			check(i, Plan(w.s, w.v, w.now)[i]) // running operations count like earlier decisions
+			check(i, fleet.Plan(w.s, w.v, w.now)[i]) // running operations count like earlier decisions
 			if d.Operation != "" {
-				op := Start(d, forestall.OperationID(d.Group), w.s)
+				op := policy.Start(d, forestall.OperationID(d.Group), w.s)
 				op.Step = "check"
 				w.must(fsm.StartOperation{Operation: op})
 			}

@@ -1,0 +1,92 @@
+package policy
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/server/scheduler/internal/fixture"
+	"github.com/forestall/forestall/server/scheduler/internal/situation"
+)
+
+func TestRunningStandbyRejoinsBeforeFailedCopy(t *testing.T) {
+	for name, c := range map[string]struct {
+		failed, standby forestall.Phase
+		stale           bool
+		want            forestall.ResourceID
+	}{
+		"standby of the former primary": {forestall.Quarantine, forestall.Steady, true, "shop-2"},
+		"standby that is not ready":     {forestall.Provisioning, forestall.Provisioning, true, "shop-2"},
+		"standby that replicates":       {forestall.Quarantine, forestall.Steady, false, "shop-0"},
+	} {
+		in := synchronous(forestall.StrictSync)
+		in.Spec.Standbys = []forestall.StandbyRule{{When: forestall.StandbyWhen{Always: true}, Environment: "west", Tier: forestall.Hot, Count: 2}}
+		failed, standby := fixture.StandbyMember("shop-0", "east"), fixture.StandbyMember("shop-2", "west")
+		failed.Role, failed.Phase, failed.Seen.Running, failed.Seen.Ready = forestall.RoleNone, c.failed, "no", false
+		failed.Node, standby.Phase = "east-2", c.standby
+		other := in.Places[0].Nodes[0]
+		other.ID = failed.Node
+		in.Places[0].Nodes = append(in.Places[0].Nodes, other)
+		if c.stale {
+			standby.StaleSince, standby.Seen.Ready = fixture.Noon.Add(-time.Second), false
+		}
+		in.Members = append(in.Members[:1], failed, standby)
+		if d := Decide(in); d.Class != "rejoin" || d.Destination != c.want {
+			t.Errorf("%s: decided %s to %s: %s; want a rejoin of %s", name, d.Class, d.Destination, d.Reason, c.want)
+		}
+	}
+}
+
+func TestNewStandbyAvoidsNodeWithExistingCopy(t *testing.T) {
+	in := synchronous(forestall.StrictSync)
+	in.Spec.Standbys = []forestall.StandbyRule{{When: forestall.StandbyWhen{Always: true}, Environment: "west", Tier: forestall.Hot, Count: 2}}
+	standby := fixture.StandbyMember("shop-2", "west")
+	in.Members = append(in.Members[:1], standby)
+	for i := range in.Places {
+		if p := &in.Places[i]; p.Environment.ID == "west" {
+			p.Nodes = slices.DeleteFunc(p.Nodes, func(n situation.NodeInfo) bool { return n.ID != standby.Node })
+		}
+	}
+	if d := Decide(in); d.Operation != "" || FirstVeto(d) != "destination-capacity" {
+		t.Errorf("decided %q: %s", d.Operation, d.Reason)
+	}
+}
+
+func TestSurvivingStandbyRejoinsBeforeNewOneIsProvisioned(t *testing.T) {
+	for reported, want := range map[bool]string{true: "rejoin", false: "steady"} {
+		in := synchronous(forestall.StrictSync)
+		in.Spec.Standbys = []forestall.StandbyRule{{When: forestall.StandbyWhen{Always: true}, Environment: "west", Tier: forestall.Hot, Count: 2}}
+		standby := fixture.StandbyMember("shop-2", "west")
+		standby.StaleSince, standby.Seen.Ready = fixture.Noon.Add(-time.Second), !reported
+		in.Members = append(in.Members[:1], standby)
+		if d := Decide(in); d.Class != want {
+			t.Errorf("after a report of the lost connection (%t), decided %s: %s; want %s", reported, d.Class, d.Reason, want)
+		}
+	}
+}
+
+func TestQuarantinedCopyDoesNotRejoinOnPrimaryHost(t *testing.T) {
+	in := synchronous(forestall.StrictSync)
+	in.Spec.Standbys[0].When.Always = true
+	replaced := fixture.StandbyMember("shop-2", "east")
+	replaced.Role, replaced.Phase, replaced.Node = forestall.RoleNone, forestall.Quarantine, in.Members[0].Node
+	in.Members = append(in.Members[:1], replaced)
+	if d := Decide(in); d.Class != "floor" {
+		t.Errorf("decided %s: %s; want a standby on another host than the primary's", d.Class, d.Reason)
+	}
+}
+
+// Just after a switchover, the last report still shows the new primary as a standby.
+func TestFormerPrimaryRejoinsInsteadOfNewCopy(t *testing.T) {
+	for confirmed, want := range map[bool]string{true: "rejoin", false: "steady"} {
+		in := synchronous(forestall.StrictSync)
+		in.Spec.Standbys[0].When.Always = true
+		in.Members[0].Seen.ReadOnly = !confirmed
+		former := &in.Members[1]
+		former.Role, former.Phase, former.PhaseSince = forestall.RoleNone, forestall.Quarantine, fixture.Noon
+		if d := Decide(in); d.Class != want {
+			t.Errorf("with a confirmed primary (%t), decided %s: %s; want %s", confirmed, d.Class, d.Reason, want)
+		}
+	}
+}

@@ -1,0 +1,99 @@
+package policy
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/server/scheduler/internal/placement"
+	"github.com/forestall/forestall/server/scheduler/internal/situation"
+)
+
+// These rules remove instances without local data: after instances was lowered, and to free a slot or
+// a fixed port.
+
+// spareInstance returns the active instance that the group needs least, or nil if none may be removed
+// automatically.
+func spareInstance(k *situation.Group) *situation.Member {
+	if !k.In.Status.RollsOut || len(k.Active) < 2 || k.Autonomy(situation.Proposal{Kind: forestall.Rollout}) != forestall.Auto || k.MoveDue() {
+		return nil
+	}
+	sharing := map[forestall.NodeID]int{}
+	for _, m := range k.Active {
+		if sharing[m.Node]++; !k.AgentAvailable(m) || !m.Seen.DataEmpty || !m.Seen.Ready {
+			return nil
+		}
+	}
+	atHome := func(m *situation.Member) bool { return m.Environment == k.In.Spec.Home }
+	return slices.MinFunc(k.Active, func(a, b *situation.Member) int {
+		return cmp.Or(situation.TrueLast(a.Health == forestall.Healthy, b.Health == forestall.Healthy), situation.TrueLast(atHome(a), atHome(b)),
+			sharing[b.Node]-sharing[a.Node], b.PhaseSince.Compare(a.PhaseSince))
+	})
+}
+
+func hasSurplusInstance(k *situation.Group) bool {
+	return len(k.Active) > k.In.Spec.Instances && spareInstance(k) != nil
+}
+
+// removeInstance proposes the operation that fsm.RemovesInstance describes.
+func removeInstance(k *situation.Group) situation.Proposal {
+	why := "every host uses process.port, and the rollout of the changed spec needs a free one"
+	if len(k.Active) > k.In.Spec.Instances {
+		why = fmt.Sprintf("%d instances are active, and the spec has %d", len(k.Active), k.In.Spec.Instances)
+	}
+	return situation.Proposal{Act: true, Kind: forestall.RollingRestart, Source: spareInstance(k), Why: why}
+}
+
+// startsRollout reports whether the rollout of a changed spec can start now, without an approval.
+func startsRollout(k *situation.Group) bool {
+	if !specChanged(k) {
+		return false
+	}
+	d := Evaluate(k, ClassSpecChanged, rollOutSpec(k))
+	return d.Operation != "" && d.Autonomy == forestall.Auto
+}
+
+// rolloutNeedsPort reports whether the removal of one instance is all that a rollout waits for.
+func rolloutNeedsPort(k *situation.Group) bool {
+	if !specChanged(k) || len(k.Active) != k.In.Spec.Instances || !placement.PortTakenEverywhere(k) || !k.HealthyThroughout() {
+		return false
+	}
+	spare := spareInstance(k)
+	if spare == nil || slices.ContainsFunc(k.Active, func(m *situation.Member) bool { return m.Environment != k.In.Spec.Home }) {
+		return false
+	}
+	after := k.In
+	after.Members = slices.Clone(after.Members)
+	m := &after.Members[slices.IndexFunc(after.Members, func(m situation.Member) bool { return m.ID == spare.ID })]
+	m.Role, m.Phase = forestall.RoleNone, forestall.Retiring
+	return startsRollout(situation.New(after))
+}
+
+// portReserved reports whether a missing instance must wait for its fixed port, which a rollout needs
+// first or a replaced instance still holds.
+func portReserved(k *situation.Group) bool {
+	if k.In.Status.FixedPort && missingInstances(k) == 1 && startsRollout(k) {
+		return true
+	}
+	return placement.PortTakenEverywhere(k) && slices.ContainsFunc(k.In.Members, func(m situation.Member) bool {
+		return m.Environment == k.In.Spec.Home && (disposable(k, &m) || m.Phase == forestall.Retiring && k.Node(&m).Connected)
+	})
+}
+
+// disposable reports whether m has no data, and is in quarantine only to speed up an undo. A worker
+// must have finished its jobs.
+func disposable(k *situation.Group, m *situation.Member) bool {
+	if !k.In.Status.RollsOut || m.Phase != forestall.Quarantine || m.Claim != "" || !k.AgentAvailable(m) || !m.Seen.DataEmpty {
+		return false
+	}
+	if k.In.Status.Worker {
+		return m.Seen.Running == "no"
+	}
+	return k.RunsOldRelease(m)
+}
+
+// inTheWay reports whether m occupies a full host or environment, or the port of a missing instance.
+func inTheWay(k *situation.Group, m *situation.Member) bool {
+	return k.Node(m).Used >= k.Node(m).Slots || full(k, k.Environment(m.Environment)) || missingInstances(k) > 0 && placement.PortTakenEverywhere(k)
+}

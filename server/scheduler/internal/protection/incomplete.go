@@ -1,0 +1,117 @@
+package protection
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/server/scheduler/internal/policy"
+	"github.com/forestall/forestall/server/scheduler/internal/situation"
+)
+
+// missingStandby is the protection status of a group with fixed members and no ready
+// standby.
+func missingStandby(k *situation.Group, reason string) forestall.Protection {
+	id := string(k.In.Spec.ID)
+	remedy := "wait for the listed members to become ready; forestall explain " + id + " shows the progress"
+	switch {
+	case len(k.In.Spec.Members()) == k.In.Spec.Instances:
+		remedy = "list a member with standby: true in the spec's " + k.In.Spec.Driver + " section"
+	case len(k.Quarantined) > 0:
+		remedy = fmt.Sprintf("once %s can be a standby again, run forestall group standby add %s", k.Quarantined[0].ID, id)
+	}
+	return unprotected("destination-ready", reason+situation.Because(k.Attempt(forestall.PreProvision).Why), remedy)
+}
+
+// incomplete returns the protection status of a group that lacks its active instance or its
+// standby. It also reports problems that would leave the group unprotected once both exist, so
+// that the operator sees them when first applying the spec.
+func incomplete(k *situation.Group, reason string) forestall.Protection {
+	if k.Can.FixedMembers {
+		return missingStandby(k, reason)
+	}
+	const guard = "destination-ready"
+	id := string(k.In.Spec.ID)
+	if k.Source == nil && k.In.Spec.Instances > 1 {
+		return unprotected("", reason, "wait for the instances to start")
+	}
+	if unready := slices.Concat(k.Unready, k.FailedStandbys); len(unready) > 0 {
+		m := unready[0]
+		return unprotected(guard, fmt.Sprintf("%s; %s is %s%s", reason, m.ID, m.State(), situation.Because(m.Reason)), "repair the standby; see forestall resource describe "+string(m.ID))
+	}
+	if k.Floor() == 0 && k.Copies != nil {
+		return unprotected(guard, "every permanent standby is excluded from promotion", "add a standby rule without no_promotion and delay")
+	}
+	if k.Floor() == 0 && len(k.Provisioning) == 0 {
+		return unprotected(guard, reason+", and the spec keeps no permanent standby", "add a rule with when: {always: true} to standbys")
+	}
+	remedy := "wait for provisioning; forestall explain " + id + " shows its progress"
+	if a := k.Autonomy(situation.Proposal{Kind: forestall.PreProvision}); a != forestall.Auto && (k.Source == nil || len(k.Provisioning) == 0) {
+		return unprotected(guard, fmt.Sprintf("%s, and autonomy %s does not add standbys automatically", reason, a),
+			"set policy.autonomy: auto, or run forestall group standby add "+id)
+	}
+	complete, node := provisioned(k)
+	switch {
+	case node == "" || k.Floor() == 0:
+	case len(complete.Members) < 2 && slices.ContainsFunc(k.In.Places, func(e situation.EnvironmentInfo) bool { return e.Provider != nil }):
+		if d := policy.Choose(k); d.Vetoed() != nil {
+			return unprotected(d.Vetoed().Name, reason+": "+d.Vetoed().Value, d.Vetoed().Lifts)
+		}
+		return unprotected(guard, reason, "wait for the provider to create a host; see forestall host list")
+	case len(complete.Members) < 2:
+		return unprotected(guard, reason+", and no other host is connected in the group's environments", "start an agent in a standby environment")
+	default:
+		if then := afterLoss(complete, loss{node: node}); then.State != forestall.Protected {
+			return unprotected(then.Guard, reason+"; even with a standby, "+then.Reason, then.Remedy)
+		}
+	}
+	return unprotected(guard, reason, remedy)
+}
+
+// provisioned returns a snapshot in which the group has a healthy active instance on
+// node, and as many of its permanent standbys as there are other connected hosts.
+func provisioned(k *situation.Group) (in situation.Snapshot, node forestall.NodeID) {
+	in, can := k.In, k.Can
+	in.Members, in.Attempts, in.Status.Grants, in.Status.Held = nil, nil, nil, forestall.SyncSet{K: can.Sync.Standbys}
+	if k.Source != nil {
+		node = k.Source.Node
+	}
+	for _, p := range in.Places {
+		for _, n := range p.Nodes {
+			if node == "" && n.Connected && p.ID == in.Spec.Home {
+				node = n.ID
+			}
+			if n.ID != node && (!n.Connected || len(in.Status.Held.Members) >= k.Floor()) {
+				continue
+			}
+			m := readyStandby(forestall.Resource{ID: "the standby", Group: in.Spec.ID, Node: n.ID, Environment: p.ID}, in.Now)
+			if n.ID == node {
+				m.ID, m.Role = "the active instance", forestall.RoleWriter
+				if can.HoldsData || can.Fenceable && k.Source == nil || k.Source != nil && k.Source.Fenceable != "" { // only a running writer's agent reports a problem
+					m.Fenceable = "its guardian"
+				}
+				if k.Source != nil && k.Source.Seen != nil {
+					m.Seen.Unfenceable = k.Source.Seen.Unfenceable
+				}
+			} else {
+				in.Status.Held.Members = append(in.Status.Held.Members, m.ID)
+			}
+			in.Members = append(in.Members, m)
+		}
+	}
+	return in, node
+}
+
+// readyStandby returns r as a hot standby that works.
+func readyStandby(r forestall.Resource, now time.Time) situation.Member {
+	r.Role, r.Health, r.Phase, r.Tier, r.Claim = forestall.RoleStandby, forestall.Healthy, forestall.Steady, forestall.Hot, ""
+	return working(situation.Member{Resource: r}, now)
+}
+
+// working returns m with the reports of a resource that works.
+func working(m situation.Member, now time.Time) situation.Member {
+	m.Seen = &situation.Observation{Running: "yes", Ready: true, ReadyAt: now, At: now, Probed: 1, Passed: 1, PassingFrom: []forestall.NodeID{"peer 1", "peer 2"}}
+	m.Score = &situation.Score{Recent: make([]int, 32), At: now}
+	return m
+}

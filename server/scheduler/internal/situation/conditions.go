@@ -1,0 +1,232 @@
+package situation
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/server/internal/facts"
+)
+
+// StoppedStandby reports whether r is a standby that does not run, and so may have no score.
+func StoppedStandby(r *forestall.Resource) bool {
+	return r.Role == forestall.RoleStandby && (r.Tier == forestall.Warm || r.Tier == forestall.Cold)
+}
+
+// This file gives the snapshot to package facts, and names the conditions that rules often test.
+
+// copyOf returns m with its condition. m may be nil.
+func (k *Group) copyOf(m *Member) facts.Copy {
+	if m == nil {
+		return facts.Copy{}
+	}
+	return facts.CopyOf(&m.Resource, k.Can.HoldsData, m.Seen, k.In.Now)
+}
+
+// Condition returns the condition of m, which may be nil.
+func (k *Group) Condition(m *Member) facts.Condition { return k.copyOf(m).Condition }
+
+// Observed reports whether m has a fresh report from its agent or from a probe.
+func (k *Group) Observed(m *Member) bool { return k.Condition(m).Observed }
+
+// Running reports whether the agent of m has just reported that its processes run.
+func (k *Group) Running(m *Member) bool { return k.Condition(m).Runs() }
+
+// Exited reports whether the agent of m has just reported that all its processes have exited.
+func (k *Group) Exited(m *Member) bool { return k.Condition(m).Process == facts.Exited }
+
+// LossIfPromoted returns which acknowledged writes a promotion of m would lose.
+func (k *Group) LossIfPromoted(m *Member) facts.Loss {
+	p := facts.Promotion{
+		Can: &k.Can, MultiWriter: k.MultiWriter(), External: k.FollowsExternal(),
+		Candidate: k.copyOf(m), Primary: k.copyOf(k.Source), Held: k.In.Status.Held, Members: make([]facts.Copy, len(k.In.Members)),
+	}
+	for i := range k.In.Members {
+		p.Members[i] = k.copyOf(&k.In.Members[i])
+	}
+	if op := k.Interrupted(); op != nil {
+		p.Move = &facts.Move{Source: op.Source, Destination: op.Destination, CleanStop: op.CleanStop}
+	}
+	return facts.LossOf(p)
+}
+
+// Fencing returns how the writer m can be fenced. If grants is nil, its peer lease grants are assumed
+// to end with its lease.
+func (k *Group) Fencing(m *Member, grants *Grants) facts.Fencing {
+	node := k.Node(m)
+	w := facts.Writer{Copy: k.copyOf(m), Spec: &k.In.Spec, Can: &k.Can, Connected: node.Connected, Device: node.Fence}
+	if m.Seen != nil {
+		w.Unfenceable = m.Seen.Unfenceable
+	}
+	if a := k.In.Asked; a != nil && a.PoweredOff == m.Node {
+		w.ConfirmedOff = cmp.Or(a.By, "an operator")
+	}
+	w.OnGrants = grants != nil && !slices.ContainsFunc(k.In.Members, func(other Member) bool {
+		return slices.Contains(grants.From, other.ID) && k.Node(&other).Connected
+	})
+	return facts.FencingOf(w)
+}
+
+// Takeover returns whether the destination of p can take over.
+func (k *Group) Takeover(p Proposal) facts.Takeover {
+	if p.Destination == nil {
+		none := facts.Finding{Why: "there is no standby"}
+		return facts.Takeover{Eligible: none, Ready: none, Host: none}
+	}
+	n := k.Node(p.Destination)
+	d := facts.Destination{
+		Copy: k.copyOf(p.Destination), Seen: p.Destination.Seen, Spec: &k.In.Spec, Can: &k.Can, Kind: p.Kind, Source: k.copyOf(p.Source), Now: k.In.Now,
+		Host: facts.Host{Alive: n.Alive, Connected: n.Connected, ShuttingDown: n.ShuttingDown(), Used: n.Used, Slots: n.Slots},
+	}
+	if op := k.In.Status.Operation; op != nil && k.YieldsTo(op, p) {
+		d.Operation = op.ID
+	}
+	return facts.TakeoverBy(d)
+}
+
+func (k *Group) MultiWriter() bool { return k.In.Spec.WriterPolicy == forestall.Multi }
+
+// Returning returns the unready and failed standbys that are expected to recover.
+func (k *Group) Returning() []*Member {
+	return slices.DeleteFunc(slices.Concat(k.Unready, k.FailedStandbys), func(m *Member) bool { return !k.recovering(m) })
+}
+
+// UnchangedFor returns how long m has had its health and phase.
+func (k *Group) UnchangedFor(m *Member) time.Duration {
+	return k.In.Now.Sub(Later(m.HealthSince, m.PhaseSince))
+}
+
+// Member returns the group's resource with the given ID, or nil.
+func (k *Group) Member(id forestall.ResourceID) *Member {
+	if i := slices.IndexFunc(k.In.Members, func(m Member) bool { return m.ID == id }); i >= 0 {
+		return &k.In.Members[i]
+	}
+	return nil
+}
+
+func (k *Group) FollowsExternal() bool {
+	return k.In.ExternalPrimary() != "" && k.Source == nil
+}
+
+// AtHome reports whether m is where the group normally runs.
+func (k *Group) AtHome(m *Member) bool {
+	if listed, ok := k.In.Spec.Member(m.Resource); ok {
+		return !listed.Standby
+	}
+	return m.Environment == k.In.Spec.Home
+}
+
+// Suspended reports whether m is an active VM that an operator has paused. It counts as failed,
+// but it can be migrated.
+func (k *Group) Suspended(m *Member) bool {
+	return k.Condition(m).Paused == forestall.PausedOnRequest && m.IsActive()
+}
+
+// CopySource returns the active instance from which a new standby copies its data. It selects
+// the healthiest one, so that the copy's load does not hasten a failure.
+func (k *Group) CopySource() *Member {
+	best := k.Source
+	for _, m := range k.Active {
+		if k.Severity(m) < k.Severity(best) {
+			best = m
+		}
+	}
+	return best
+}
+
+// RunsOldRelease reports whether m runs another version than all active instances, so that a
+// move to it would bring that release back. It is false during a rollout, while the active
+// instances differ.
+func (k *Group) RunsOldRelease(m *Member) bool {
+	other := func(m *Member) bool {
+		return k.In.Status.Artifact != "" && m.Artifact != k.In.Status.Artifact || m.Revision != k.In.Status.Revision
+	}
+	return k.MultiWriter() && other(m) && !slices.ContainsFunc(k.Active, other)
+}
+
+// This file recovers a failed group that has no usable standby. It provisions a replacement
+// wherever one fits.
+
+// Stateless reports whether a new instance may replace an active one without a standby rule.
+func (k *Group) Stateless() bool {
+	return k.In.Status.FreshStart && k.MultiWriter()
+}
+
+// Rebuildable reports whether a newly provisioned instance could replace a standby without
+// losing data.
+func (k *Group) Rebuildable() bool {
+	return k.In.Status.FreshStart || k.MultiWriter() && !k.Can.FixedMembers && k.CopySource().Health != forestall.HealthFailed
+}
+
+// FailsAlike reports whether both m and the source run but fail their probes. They probably
+// share the cause, and so would a replacement.
+func (k *Group) FailsAlike(m *Member) bool {
+	fails := func(is facts.Condition) bool { return is.Runs() && !is.Silent && is.Failing() }
+	return fails(k.Condition(k.Source)) && fails(k.Condition(m)) && k.Source.Seen.FailingSince.Sub(m.Seen.FailingSince) < 2*facts.EvidenceTTL
+}
+
+// JustProvisioned reports whether m became a standby too recently to have passed its checks.
+func (k *Group) JustProvisioned(m *Member) bool {
+	return k.In.Now.Sub(m.PhaseSince) < facts.EvidenceTTL
+}
+
+// ErasedByRestart returns the standbys whose data a restart of the failed primary would
+// erase. A standby that is not reporting counts, because it may still be running.
+func (k *Group) ErasedByRestart() []*Member {
+	if !k.Can.Volatile {
+		return nil
+	}
+	var erased []*Member
+	for i := range k.In.Members {
+		if m := &k.In.Members[i]; m.Role == forestall.RoleStandby && !k.Exited(m) {
+			erased = append(erased, m)
+		}
+	}
+	return erased
+}
+
+// A database's process can run without serving: while it loads its data, and until it is
+// activated. Its standbys may then hold the only usable copy.
+
+// MayDiscardData reports whether the planner may remove or overwrite a copy of the group's
+// data. That requires a primary that serves. Its agent's test commit counts as a passing
+// probe, because other commits may be waiting for the standby that needs the repair.
+func (k *Group) MayDiscardData() bool {
+	is := k.Condition(k.Source)
+	return !k.Can.HoldsData || is.Process == facts.Running && is.Reach != facts.Unresponsive && !k.Failed() && k.Source.Phase == forestall.Steady
+}
+
+// StuckStarting reports whether the failed primary m is running but still accepts no writes
+// after a failed restart.
+func (k *Group) StuckStarting(m *Member) bool {
+	a := k.Attempt(forestall.Restart)
+	return k.Can.HoldsData && k.Running(m) && k.Condition(m).Process != facts.Running && a.Failures > 0 && !a.EndedAt.Before(m.HealthSince)
+}
+
+// StoppedByShutdown reports whether a shutdown of its host has stopped m.
+func (m *Member) StoppedByShutdown() bool {
+	return m.Seen != nil && m.Seen.StoppedByShutdown
+}
+
+func (k *Group) IsVM() bool { return k.Can.Migration != nil }
+
+// SingleVM reports whether the group has one VM, which no other can replace.
+func (k *Group) SingleVM() bool { return k.IsVM() && !k.MultiWriter() }
+
+// AllowedTier returns tier, or Cold for a single-writer worker, which would be a second writer
+// as soon as it ran.
+func (k *Group) AllowedTier(tier forestall.Tier) forestall.Tier {
+	if k.In.Status.Worker && !k.Can.FixedMembers && !k.MultiWriter() {
+		return forestall.Cold
+	}
+	return tier
+}
+
+// DefaultTier is forestall.GroupSpec.DefaultTier, which needs sections that the snapshot omits.
+func (k *Group) DefaultTier() forestall.Tier {
+	if k.In.Status.Worker && !k.Can.FixedMembers {
+		return forestall.Cold
+	}
+	return forestall.Hot
+}

@@ -1,0 +1,305 @@
+package situation
+
+import (
+	"slices"
+	"time"
+
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/server/fsm"
+)
+
+// Sizing is the planner's input from the optimizer and the load measurements.
+type Sizing struct {
+	Target fsm.StandbyTarget `json:"target,omitzero"`
+	Reason string            `json:"reason,omitempty"`
+	Served map[string]int    `json:"served,omitempty"` // see fsm.Usage
+}
+
+// Supply describes the capacity that can still be added to an environment.
+type Supply struct {
+	Hourly  forestall.Money    `json:"hourly"`            // current spend
+	Boot    forestall.Duration `json:"boot,omitempty"`    // measured time until a new host connects
+	Blocked map[string]string  `json:"blocked,omitempty"` // by size: why no further host is available
+	// Unproven is why the provider cannot be relied on to create a host, with the remedy. CheckedAt is
+	// when it last responded. They affect only the protection status.
+	Unproven  string    `json:"-"`
+	CheckedAt time.Time `json:"-"`
+
+	UnprovenSizes map[string]string // like Unproven, for each size
+}
+
+// ExternalPrimary is like forestall.Group.ExternalPrimary.
+func (in *Snapshot) ExternalPrimary() string {
+	if in.Status.Routed {
+		return ""
+	}
+	return forestall.Group{Spec: in.Spec}.ExternalPrimary()
+}
+
+// Back-off of repeated failovers. Failovers are consecutive if each replaces the instance
+// that the previous one activated, and that instance did not last for HelpedAfter.
+const (
+	FreeFailovers = 2 // consecutive failovers without a delay
+	backOffFirst  = 15 * time.Second
+	BackOffMax    = 5 * time.Minute
+	HelpedAfter   = 30 * time.Second
+)
+
+// Delay returns the back-off between the last of these consecutive failovers and the next one.
+func (s Streak) Delay() time.Duration {
+	if s.Count < FreeFailovers {
+		return 0
+	}
+	return min(backOffFirst<<min(s.Count-FreeFailovers, 10), BackOffMax)
+}
+
+// Streak describes a group's latest run of consecutive automatic failovers.
+type Streak struct {
+	Count       int                  `json:"count"`       // number of failovers
+	Destination forestall.ResourceID `json:"destination"` // resource that the last one activated
+	EndedAt     time.Time            `json:"ended_at"`    // when the last one ended
+}
+
+// Federation is the planner's input for a cross-site group. The first element of each
+// failure domain is then a datacenter.
+type Federation struct {
+	Automatic bool     `json:"automatic"`           // see fsm.Federation
+	Evacuated []string `json:"evacuated,omitempty"` // datacenters
+	Grants    *Grants  `json:"grants,omitempty"`
+	// Delegate is the datacenter that may be managing the group. DelegateOff is true if an operator
+	// has confirmed that it is powered off, and none of its nodes is reporting.
+	Delegate    string `json:"delegate,omitempty"`
+	DelegateOff bool   `json:"delegate_off,omitempty"`
+}
+
+// Grants describes a writer that continues without servers on peer lease grants.
+type Grants struct {
+	Writer forestall.ResourceID `json:"writer"`
+	// From lists the members that can make its lease expire by not granting it.
+	From []forestall.ResourceID `json:"from,omitempty"`
+}
+
+// Adoptee is a member that the spec lists and that has no resource yet.
+type Adoptee struct {
+	ID          forestall.ResourceID    `json:"id"`
+	Node        forestall.NodeID        `json:"node,omitempty"` // empty if any node can watch it
+	Environment forestall.EnvironmentID `json:"environment"`
+	Standby     bool                    `json:"standby,omitempty"`
+	Tier        forestall.Tier          `json:"tier"`
+}
+
+func (in *Snapshot) HasMemberOn(node forestall.NodeID) bool {
+	for i := range in.Members {
+		if in.Members[i].Node == node {
+			return true
+		}
+	}
+	return false
+}
+
+// Request is an operator's request for an operation. The planner fills in the fields
+// that are left empty. For a Snapshot with a request, Decide determines only whether
+// the operation is allowed and which guards it overrides.
+type Request struct {
+	By          string                  `json:"by"`
+	Reason      string                  `json:"reason"`
+	Kind        forestall.OperationKind `json:"kind"`
+	Source      forestall.ResourceID    `json:"source,omitempty"`
+	Destination forestall.ResourceID    `json:"destination,omitempty"`
+	Environment forestall.EnvironmentID `json:"environment,omitempty"` // where to place a new standby
+	Alone       bool                    `json:"alone,omitempty"`       // do not move dependent groups
+	Artifact    string                  `json:"artifact,omitempty"`    // release to roll out
+	Baseline    bool                    `json:"baseline,omitempty"`    // compare with a new instance of the old release
+	// AcceptDataLoss and PoweredOff apply to a failover; see forestall.ManualFailover.
+	AcceptDataLoss bool             `json:"accept_data_loss,omitempty"`
+	PoweredOff     forestall.NodeID `json:"powered_off,omitempty"`
+	Node           forestall.NodeID `json:"node,omitempty"`   // destination of a VM
+	Signal         string           `json:"signal,omitempty"` // selects a remedy command
+	// Progress holds the target of a rollout that covers the whole group.
+	Progress *forestall.RolloutProgress `json:"progress,omitempty"`
+}
+
+// Version identifies this planner. A stored decision can be re-run only by the version
+// that made it, so raise it with every change that can alter a decision or its text.
+const Version = "plan/20"
+
+// Snapshot is the planner's complete input for one group. It contains only integers,
+// strings, UTC times and the decimals of the spec as written, so its JSON encoding is
+// canonical.
+type Snapshot struct {
+	Planner    string                                `json:"planner"`
+	Now        time.Time                             `json:"now"`
+	Spec       forestall.GroupSpec                   `json:"spec"` // with defaults applied and unused sections removed
+	Status     Status                                `json:"status"`
+	Members    []Member                              `json:"members,omitempty"`  // sorted by resource ID
+	Adoptees   []Adoptee                             `json:"adoptees,omitempty"` // in the order of the spec
+	Places     []EnvironmentInfo                     `json:"places,omitempty"`   // sorted by environment ID
+	Holds      []forestall.Hold                      `json:"holds,omitempty"`    // active pauses, maintenance and kill switches that affect the group
+	Budgets    Budgets                               `json:"budgets"`
+	Activation map[forestall.Tier]forestall.Duration `json:"activation,omitempty"` // measured provisioning time, by tier
+	Attempts   []Attempt                             `json:"attempts,omitempty"`   // sorted by operation kind
+	Streaks    []Streak                              `json:"streaks,omitempty"`    // recent runs of automatic failovers
+	Asked      *Request                              `json:"asked,omitempty"`      // an operator's request; nil for an automatic decision
+	Unit       *Unit                                 `json:"unit,omitempty"`       // dependent groups; nil if there are none
+	Federation *Federation                           `json:"federation,omitempty"` // nil unless the group is cross-site
+	Sizing     *Sizing                               `json:"sizing,omitempty"`     // nil unless the group uses capacity management
+	Remedies   []forestall.RemedyAttempt             `json:"remedies,omitempty"`   // oldest first
+	Took       Durations                             `json:"took,omitzero"`        // measured only while a score is elevated
+	VM         VMContext                             `json:"vm,omitzero"`
+	Checks     []TakeoverCheck                       `json:"checks,omitempty"` // they only rank destinations
+}
+
+// Status is the part of a group's replicated state that the planner uses.
+type Status struct {
+	// Deprecated: The planner no longer reads these three fields.
+	Legacy         bool `json:"legacy,omitempty"`
+	LegacyRecovery bool `json:"legacy_recovery,omitempty"`
+	Remedies       bool `json:"remedies,omitempty"`
+
+	// FixedPort is true unless two instances can listen on one host.
+	FixedPort bool `json:"fixed_port,omitempty"`
+
+	Epoch         uint64               `json:"epoch"`
+	Operation     *RunningOperation    `json:"operation,omitempty"`
+	FreshStart    bool                 `json:"fresh_start,omitempty"` // see fsm.FreshStart
+	Routed        bool                 `json:"routed"`                // the group has had an active instance
+	MovedAt       time.Time            `json:"moved_at,omitzero"`
+	CoolDownUntil time.Time            `json:"cool_down_until,omitzero"`
+	DrilledAt     time.Time            `json:"drilled_at,omitzero"`
+	Held          forestall.SyncSet    `json:"held,omitzero"`      // standbys that hold every acknowledged write
+	Artifact      string               `json:"artifact,omitempty"` // release for new instances
+	Recovery      string               `json:"recovery,omitempty"` // cause of a state recovery that no operator has accepted yet
+	NextID        forestall.ResourceID `json:"next_id"`            // unused ID for a new resource
+
+	Revision int                `json:"revision,omitempty"` // process configuration for new instances
+	Pending  *forestall.Version `json:"pending,omitempty"`  // applied, but not rolled out yet
+
+	// RollsOut is true if the planner may replace and remove working instances.
+	RollsOut bool `json:"rolls_out,omitempty"`
+
+	Worker bool `json:"worker,omitempty"` // see forestall.GroupSpec.IsWorker
+
+	// Grants is like Federation.Grants for any group. It is set only for the protection status.
+	Grants *Grants `json:"-"`
+}
+
+// RunningOperation describes the group's operation that has not ended yet.
+type RunningOperation struct {
+	ID          forestall.OperationID    `json:"id"`
+	Kind        forestall.OperationKind  `json:"kind"`
+	State       forestall.OperationState `json:"state"`
+	RequestedBy string                   `json:"requested_by"`
+	Source      forestall.ResourceID     `json:"source,omitempty"`
+	Destination forestall.ResourceID     `json:"destination,omitempty"`
+	CreatedAt   time.Time                `json:"created_at,omitzero"`
+	NoReturn    bool                     `json:"no_return,omitempty"`   // past the point of no return
+	CleanStop   bool                     `json:"clean_stop,omitempty"`  // the primary stopped at a known final position
+	Deleting    bool                     `json:"deleting,omitempty"`    // the operation deletes or releases the group
+	Suspendable bool                     `json:"suspendable,omitempty"` // a rollout that a repair may suspend
+	Signal      string                   `json:"signal,omitempty"`
+}
+
+// Member is a resource of the group with its current score and observations. Either is
+// nil if unknown.
+type Member struct {
+	forestall.Resource `json:"resource"`
+	Score              *Score       `json:"score,omitempty"`
+	Seen               *Observation `json:"seen,omitempty"`
+	// RestartedAt is when its last restart in place ended, or zero.
+	RestartedAt time.Time `json:"restarted_at,omitzero"`
+	// OnDemand is true if a prediction provisioned it within policy.drill_age, and the group's latest
+	// drill has not failed.
+	OnDemand bool `json:"on_demand,omitempty"`
+}
+
+// EnvironmentInfo is an environment that the group uses or may use.
+type EnvironmentInfo struct {
+	forestall.Environment `json:"environment"`
+	Storm                 bool       `json:"storm"`
+	Used                  int        `json:"used"` // number of resources of all groups in the environment
+	Nodes                 []NodeInfo `json:"nodes,omitempty"`
+	Supply                *Supply    `json:"supply,omitempty"` // nil without a provider or a spend limit
+	Omitted               Omitted    `json:"omitted,omitzero"`
+	Evacuated             bool       `json:"evacuated,omitempty"` // see fsm.State.Evacuated
+	Survivors             int        `json:"survivors,omitempty"` // hosts that report; set only with failover: approve
+}
+
+// NodeInfo is a node in an EnvironmentInfo.
+type NodeInfo struct {
+	ID        forestall.NodeID `json:"id"`
+	Slots     int              `json:"slots"`
+	Used      int              `json:"used"`
+	Alive     bool             `json:"alive"`
+	Connected bool             `json:"connected"`
+	Late      bool             `json:"late,omitempty"`     // see NodeObservation
+	Starting  int              `json:"starting,omitempty"` // VMs that are failing over to it
+	Risk      int              `json:"risk,omitempty"`     // node score in percent; 0 below forestall.RiskyNodePercent
+	Size      string           `json:"size,omitempty"`     // set if a provider created the host
+	Fence     string           `json:"fence,omitempty"`    // see NodeObservation
+
+	Labels forestall.Labels `json:"labels,omitempty"`
+
+	DiskFree      int64     `json:"disk_free,omitempty"`     // see NodeObservation
+	MemoryFree    int64     `json:"memory_free,omitempty"`   // see NodeObservation; less the VMs that are arriving
+	ShutdownSince time.Time `json:"shutdown_since,omitzero"` // see NodeObservation; zero unless Connected
+	HandsOver     bool      `json:"hands_over,omitempty"`    // it is shutting down
+}
+
+// Budgets counts the operations that are running in the fleet before the decision.
+type Budgets struct {
+	Fleet        int                             `json:"fleet"`      // number of resources
+	Predictive   int                             `json:"predictive"` // running predictive operations
+	Reactive     int                             `json:"reactive"`
+	PredictiveIn map[forestall.EnvironmentID]int `json:"predictive_in,omitempty"` // by failure domain of the source
+	DrillsIn     map[forestall.EnvironmentID]int `json:"drills_in,omitempty"`     // by environment of the drilled standby
+}
+
+// Attempt summarizes the results of the planner's recent operations of one kind.
+type Attempt struct {
+	// Destinations lists the resources that the failed operations acted on. An entry is
+	// empty if the primary caused the failure.
+	Destinations []forestall.ResourceID `json:"destinations,omitempty"`
+
+	Kind     forestall.OperationKind `json:"kind"`
+	Failures int                     `json:"failures"` // consecutive operations that failed or were rolled back
+	Refused  bool                    `json:"refused"`  // an operator cancelled the last one
+	EndedAt  time.Time               `json:"ended_at"`
+	Why      string                  `json:"why,omitempty"`   // error of the last one
+	Nodes    []forestall.NodeID      `json:"nodes,omitempty"` // nodes on which the failed operations placed resources
+}
+
+// Concerns reports whether the pause, maintenance or kill switch h applies to the group, or to
+// any resource, node or environment that its decision may use.
+func (in *Snapshot) Concerns(h forestall.Hold) bool {
+	switch h.Scope {
+	case forestall.ScopeFleet:
+		return true
+	case forestall.ScopeGroup:
+		return h.Name == string(in.Spec.ID)
+	case forestall.ScopeResource:
+		return slices.ContainsFunc(in.Members, func(m Member) bool { return h.Name == string(m.ID) })
+	}
+	return slices.ContainsFunc(in.Places, func(p EnvironmentInfo) bool {
+		return h.Scope == forestall.ScopeEnvironment && h.Name == string(p.Environment.ID) ||
+			h.Scope == forestall.ScopeNode && slices.ContainsFunc(p.Nodes, func(n NodeInfo) bool { return h.Name == string(n.ID) })
+	})
+}
+
+// Omitted summarizes the nodes that were left out of a stored EnvironmentInfo.
+type Omitted struct {
+	Nodes int `json:"nodes"`
+	Slots int `json:"slots"`
+}
+
+// VMContext holds the inputs that only the decisions about VMs use.
+type VMContext struct {
+	// Avoid has an entry for each VM of another group with the same libvirt.anti_affinity: the
+	// node on which it runs, or to which it is moving.
+	Avoid []forestall.NodeID `json:"avoid,omitempty"`
+	// Evacuating lists the group's nodes that a predictive migration is already leaving.
+	Evacuating []forestall.NodeID `json:"evacuating,omitempty"`
+	// Evacuation is the EvacuationTime, if the VM's hypervisor is the cause of a risk.
+	Evacuation time.Duration `json:"evacuation,omitempty"`
+	// Resets counts the automatic resets within ResetWindow and since an operator's last restart.
+	Resets int `json:"resets,omitempty"`
+}
