@@ -33,7 +33,7 @@ func TestModuleFollowsArchitectureRules(t *testing.T) {
 		if undocumented(files) {
 			t.Errorf("%s: missing package comment; describe the package's purpose and what it does not do", pkg)
 		}
-		if slices.ContainsFunc(pure, func(pattern string) bool { return matches(pattern, pkg) }) {
+		if matchesAny(pure, pkg) {
 			for _, fault := range impurities(fset, files) {
 				t.Error(fault)
 			}
@@ -43,12 +43,12 @@ func TestModuleFollowsArchitectureRules(t *testing.T) {
 
 func TestDeterministicPackagesDoNotRangeOverMaps(t *testing.T) {
 	var patterns []string
-	for _, pkg := range steady {
+	for _, pkg := range strings.Fields(steady) {
 		patterns = append(patterns, "./"+pkg)
 	}
 	packages := list(t, append([]string{"-export", "-deps"}, patterns...)...)
 	for _, p := range packages {
-		if !slices.Contains(steady, relative(p.ImportPath)) {
+		if !matchesAny(steady, relative(p.ImportPath)) {
 			continue
 		}
 		fset := token.NewFileSet()
@@ -84,6 +84,9 @@ func TestImportRulesAllowOnlyListedImports(t *testing.T) {
 		{"server/scheduler", module + "/scoring/cost", true},
 		{"server/scheduler", module + "/scoring/detect", false},
 		{"server/scheduler", module + "/server", false},
+		{"server/scheduler/internal/placement", module + "/server/scheduler/internal/guards", false},
+		{"server/scheduler/internal/guards", module + "/server/scheduler/internal/policy", false},
+		{"server/fsm", module + "/server/internal/facts", false},
 		{"server/operation", module + "/routing", true},
 		{"server/operation", module + "/drivers", false},
 		{"routing", module + "/api/forestall", true},
@@ -97,7 +100,6 @@ func TestImportRulesAllowOnlyListedImports(t *testing.T) {
 		{"drivers/postgres", module + "/drivers/redis", false},
 		{"drivers/postgres", module + "/drivers/owned", true},
 		{"drivers/owned", module + "/drivers/postgres", false},
-		{"drivers/owned", "github.com/jackc/pgx/v5", false},
 		{"routing/proxy", module + "/routing", true},
 		{"routing/proxy", module + "/server", false},
 		{"routing/haproxy", module + "/routing/proxy", false},
@@ -158,24 +160,26 @@ func TestImportRulesAllowOnlyListedImports(t *testing.T) {
 }
 
 func TestEveryImportRuleHasReasonAndIsEnforced(t *testing.T) {
-	for i, r := range table {
-		if r.why == "" {
-			t.Errorf("row %q has no reason", r.from)
+	for i, l := range table {
+		if l.why == "" {
+			t.Errorf("layer %q has no reason", l.packages)
 		}
-		pkg := strings.NewReplacer("/...", "", "*", "planted").Replace(r.from)
-		if first := slices.IndexFunc(table, func(r row) bool { return matches(r.from, pkg) }); first != i {
-			t.Errorf("row %q is hidden by row %q", r.from, table[first].from)
-		}
-		faults := checkImports(table, pkg, []string{module + "/cmd/planted"})
-		if len(faults) != 1 || !strings.Contains(faults[0], r.why) {
-			t.Errorf("row %q: no package may import cmd, but got %q", r.from, faults)
+		for pattern := range strings.FieldsSeq(l.packages) {
+			pkg := strings.NewReplacer("/...", "/planted", "*", "planted").Replace(pattern)
+			if first := slices.IndexFunc(table, func(l layer) bool { return matchesAny(l.packages, pkg) }); first != i {
+				t.Errorf("%s is hidden by layer %q", pattern, table[first].packages)
+			}
+			faults := checkImports(table, pkg, []string{module + "/cmd/planted"})
+			if len(faults) != 1 || !strings.Contains(faults[0], l.why) {
+				t.Errorf("%s: no package may import cmd, but got %q", pattern, faults)
+			}
 		}
 	}
 }
 
 func TestPackageWithoutImportRuleIsReported(t *testing.T) {
 	faults := checkImports(table, "planted", nil)
-	if len(faults) != 1 || !strings.Contains(faults[0], "add a row") {
+	if len(faults) != 1 || !strings.Contains(faults[0], "in no layer") {
 		t.Errorf("got %q", faults)
 	}
 }

@@ -16,30 +16,33 @@ const module = "github.com/forestall/forestall"
 
 // checkImports returns the import rule violations of pkg, which is relative to the module ("."
 // for its root). imports holds full import paths.
-func checkImports(table []row, pkg string, imports []string) []string {
-	i := slices.IndexFunc(table, func(r row) bool { return matches(r.from, pkg) })
+func checkImports(table []layer, pkg string, imports []string) []string {
+	i := slices.IndexFunc(table, func(l layer) bool { return matchesAny(l.packages, pkg) })
 	if i < 0 {
-		return []string{fmt.Sprintf("%s: no row of internal/testkit/archtest/table.go matches it: add a row that says what it may import, and why", pkg)}
+		return []string{pkg + ": it is in no layer of internal/testkit/archtest/table.go; add it to one"}
 	}
 	var faults []string
 	for _, imp := range imports {
-		if !table[i].allows(pkg, imp) {
-			faults = append(faults, fmt.Sprintf("%s: must not import %s (row %q: %s)", pkg, imp, table[i].from, table[i].why))
+		if !table[i].allows(imp) {
+			faults = append(faults, fmt.Sprintf("%s: must not import %s: %s", pkg, imp, table[i].why))
 		}
 	}
 	return faults
 }
 
-// allows reports whether r lets pkg import imp, an import path.
-func (r row) allows(pkg, imp string) bool {
+// allows reports whether the packages of l may import imp, an import path.
+func (l layer) allows(imp string) bool {
 	switch first, _, _ := strings.Cut(imp, "/"); {
 	case imp == module || strings.HasPrefix(imp, module+"/"):
-		imp = relative(imp)
-		return imp == pkg || slices.ContainsFunc(r.may, func(p string) bool { return matches(p, imp) })
+		return matchesAny(l.may, relative(imp)) && !matchesAny(l.except, relative(imp))
 	case !strings.Contains(first, "."): // standard library
 		return true
 	}
-	return slices.ContainsFunc(r.third, func(p string) bool { return p == anyone || imp == p || strings.HasPrefix(imp, p+"/") })
+	return slices.ContainsFunc(strings.Fields(l.third), func(p string) bool { return p == anyone || imp == p || strings.HasPrefix(imp, p+"/") })
+}
+
+func matchesAny(patterns, pkg string) bool {
+	return slices.ContainsFunc(strings.Fields(patterns), func(p string) bool { return matches(p, pkg) })
 }
 
 // relative turns an import path of the module into a path relative to it.
@@ -50,7 +53,7 @@ func relative(imp string) string {
 	return strings.TrimPrefix(imp, module+"/")
 }
 
-// matches reports whether pkg matches pattern, see row.
+// matches reports whether pkg matches pattern, see layer.
 func matches(pattern, pkg string) bool {
 	if below, ok := strings.CutSuffix(pattern, "/..."); ok {
 		return pkg == below || strings.HasPrefix(pkg, below+"/")
