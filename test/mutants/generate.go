@@ -12,7 +12,10 @@ import (
 )
 
 // decisionPackages are the packages in which Generated mutates every condition.
-var decisionPackages = []string{"server/fsm", "server/scheduler", "server/operation", "server/lease", "agent/lease", "agent/guardian"}
+var decisionPackages = []string{
+	"server/fsm", "server/internal/facts", "server/scheduler/internal/guards", "server/scheduler/internal/policy", "server/operation",
+	"server/lease", "agent/lease", "agent/guardian",
+}
 
 // Generated returns automatically derived mutants of the decision-making packages.
 // Each one negates a condition, or removes a check, a subcondition or a guard from a
@@ -26,7 +29,7 @@ func Generated(root string) ([]Mutant, error) {
 		}
 		for _, path := range files {
 			name := pkg + "/" + filepath.Base(path)
-			if strings.HasSuffix(name, "_test.go") || pkg == "server/scheduler" && filepath.Base(path) != "guards.go" {
+			if strings.HasSuffix(name, "_test.go") || pkg == "server/scheduler/internal/policy" && filepath.Base(path) != "guardtable.go" {
 				continue
 			}
 			src, err := os.ReadFile(path)
@@ -119,8 +122,10 @@ func generate(name string, src []byte) ([]Mutant, error) {
 					parts(e)
 				}
 			case *ast.CompositeLit:
-				list, ok := n.Type.(*ast.ArrayType)
-				if !ok || !slices.Contains([]string{"guard", "check"}, text(list.Elt)) {
+				listType := "" // elided in the guard table
+				if list, ok := n.Type.(*ast.ArrayType); ok && slices.Contains([]string{"guards.Check", "Check", "check"}, text(list.Elt)) {
+					listType = text(list)
+				} else if n.Type != nil || !strings.HasPrefix(text(n), "{guards.") {
 					break
 				}
 				for i, e := range n.Elts {
@@ -130,7 +135,7 @@ func generate(name string, src []byte) ([]Mutant, error) {
 							rest = append(rest, text(other))
 						}
 					}
-					add("of "+text(n)+" without "+text(e)+" in", n, text(n.Type)+"{"+strings.Join(rest, ", ")+"}")
+					add("of "+text(n)+" without "+text(e)+" in", n, listType+"{"+strings.Join(rest, ", ")+"}")
 				}
 			}
 			return true

@@ -32,6 +32,10 @@ const limit = 15 * time.Minute
 // suites lists the suites that can catch mutants, cheapest first.
 var suites = []suite{
 	{pkg: "server/lease"},
+	{pkg: "server/internal/facts"},
+	{pkg: "server/scheduler/internal/health"},
+	{pkg: "server/scheduler/internal/protection"},
+	{pkg: "server/scheduler/internal/policy", drawn: true},
 	{pkg: "internal/host/virt"},
 	{pkg: "internal/net/snmp"},
 	{pkg: "internal/net/netallow"},
@@ -41,6 +45,7 @@ var suites = []suite{
 	{pkg: "server/internal/federation/sites"},
 	{pkg: "server/internal/federation/wan"},
 	{pkg: "server/internal/forecasts"},
+	{pkg: "server/internal/bulkmove"},
 	{pkg: "agent/internal/monitoring"},
 	{pkg: "server/reconcile"},
 	{pkg: "scoring/calibrate"},
@@ -216,7 +221,7 @@ func relevant(m Mutant) []suite {
 	own := filepath.Dir(m.File)
 	var list []suite
 	for _, s := range suites {
-		if s.pkg == own || slices.Contains(within[own], s.pkg) {
+		if s.pkg == own || slices.Contains(within[own], s.pkg) || inPlanner(own) && slices.Contains(plannerSuites, s.pkg) {
 			list = append(list, s)
 		}
 	}
@@ -237,9 +242,19 @@ func cost(m Mutant) int {
 	return slices.IndexFunc(suites, func(s suite) bool { return s.pkg == relevant(m)[0].pkg })
 }
 
+// plannerSuites run the code of every package of the planner.
+var plannerSuites = []string{
+	"server/scheduler/internal/health", "server/scheduler/internal/protection", "server/scheduler/internal/policy", "server/scheduler",
+	"internal/analysis/simulator", "sim/bubble",
+}
+
+func inPlanner(pkg string) bool {
+	return pkg == "server/internal/facts" || strings.HasPrefix(pkg, "server/scheduler/")
+}
+
 // within lists, for each package, the other suites that run its code.
 var within = map[string][]string{
-	"api/forestall":                    {"server/fsm", "server/operation", "server/scheduler", "internal/analysis/simulator"},
+	"api/forestall":                    {"server/fsm", "server/operation", "server/scheduler/internal/policy", "server/scheduler", "internal/analysis/simulator"},
 	"agent":                            {"sim/bubble"},
 	"agent/internal/allow":             {"agent", "sim/bubble"},
 	"agent/internal/duplicate":         {"agent", "sim/bubble"},
@@ -266,7 +281,7 @@ var within = map[string][]string{
 	"server/lease":                     {"internal/analysis/simulator", "sim/bubble"},
 	"server/operation":                 {"internal/analysis/simulator", "sim/bubble"},
 	"server/reconcile":                 {"internal/analysis/simulator", "sim/bubble"},
-	"server/scheduler":                 {"internal/analysis/simulator", "sim/bubble"},
+	"server/internal/facts":            {"server/operation"},
 }
 
 // try runs the mutant's relevant suite at index next with the mutant enabled, unless the
