@@ -220,8 +220,9 @@ generate-check: ## Fail if the code generated from the .proto files is out of da
 	@$(SUMS) | diff tools/generated.sum - || { echo "generate-check: these changed since the last 'make generate': run it, and commit what it wrote"; exit 1; }
 
 .PHONY: docs docs-check
-docs: build ## Generate the configuration, CLI and metrics references and the schema descriptions
+docs: build ## Generate the configuration, CLI, metrics and rules references and the schema descriptions
 	go run ./internal/spec/docgen
+	go test -vet=off ./server/scheduler/internal/policy -run '^TestManualListsEveryRule$$' -update
 
 docs-check: build ## Fail if the generated references are out of date
 	go run ./internal/spec/docgen -check
