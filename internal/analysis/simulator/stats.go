@@ -86,7 +86,7 @@ func (s Stats) covered() []coverage {
 // (all-well, budget-drill).
 func guardOutcomes() (all []string) {
 	for _, name := range []string{
-		"acknowledged-writes", "autonomy", "benefit", "budget-domain", "budget-fleet", "budget-reactive", "cause", "cool-down",
+		"acknowledged-writes", "autonomy", "benefit", "budget-domain", "budget-fleet", "cause", "cool-down",
 		"destination-capacity", "destination-healthier", "destination-hold-down", "destination-minimum", "destination-quiet", "destination-ready", "drill-age",
 		"environment-capacity", "failure-domain", "freshness", "hold", "in-time", "operation", "prediction", "remedy", "retry", "spend", "still-failing", "storm", "suspicion",
 		"synchrony", "unit", "window", "writer-policy",
