@@ -5,6 +5,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/facts"
 	"github.com/forestall/forestall/server/scheduler/internal/fleet"
 	"github.com/forestall/forestall/server/scheduler/internal/health"
 	"github.com/forestall/forestall/server/scheduler/internal/policy"
@@ -15,7 +16,7 @@ import (
 // This file keeps deprecated exported names for backward compatibility.
 
 // Deprecated: Use [Observation].
-type Seen = situation.Observation
+type Seen = facts.Observation
 
 // Deprecated: Use [NodeObservation].
 type NodeSeen = situation.NodeObservation

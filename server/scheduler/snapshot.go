@@ -5,6 +5,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/facts"
 	"github.com/forestall/forestall/server/scheduler/internal/fleet"
 	"github.com/forestall/forestall/server/scheduler/internal/policy"
 	"github.com/forestall/forestall/server/scheduler/internal/situation"
@@ -88,7 +89,7 @@ type (
 	// Inputs holds the values from which a score was computed.
 	Inputs = situation.Inputs
 	// Observation holds the observations of a resource other than its score.
-	Observation = situation.Observation
+	Observation = facts.Observation
 	// NodeObservation holds the leader's observations of a node.
 	NodeObservation = situation.NodeObservation
 	// VMContext holds the inputs that only the decisions about VMs use.

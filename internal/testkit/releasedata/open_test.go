@@ -29,6 +29,7 @@ import (
 	"github.com/forestall/forestall/internal/series/recording"
 	"github.com/forestall/forestall/routing/proxy"
 	"github.com/forestall/forestall/scoring/consolidate"
+	"github.com/forestall/forestall/server/fsm"
 )
 
 // releases lists what each release in tools/releases.txt stores.
@@ -84,11 +85,11 @@ func TestServersAndAgentsOpenReleasedDirectories(t *testing.T) {
 				}
 			}
 			if a.format >= 2 {
-				api := h.dial("south")
+				api, version := h.dial("south"), max(a.featureVersion, uint32(fsm.Previous))
 				h.until("federation", func(ctx context.Context) error {
 					r, err := api.Federation().GetFederation(ctx, &forestallpb.GetFederationRequest{})
-					if err == nil && (r.GetLeader() == "" || len(r.GetDatacenters()) != 2 || len(r.GetGroups()) != 1 || r.GetFeatureVersion() != a.featureVersion ||
-						slices.ContainsFunc(r.GetDatacenters(), func(d *forestallpb.Datacenter) bool { return d.GetFeatureVersion() != a.featureVersion })) {
+					if err == nil && (r.GetLeader() == "" || len(r.GetDatacenters()) != 2 || len(r.GetGroups()) != 1 || r.GetFeatureVersion() != version ||
+						slices.ContainsFunc(r.GetDatacenters(), func(d *forestallpb.Datacenter) bool { return d.GetFeatureVersion() != version })) {
 						err = errors.New(r.String())
 					}
 					return err
