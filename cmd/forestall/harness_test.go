@@ -230,13 +230,3 @@ func advance(s *fakeapi.Server, id forestall.OperationID) {
 	time.Sleep(3 * time.Second)
 	s.Advance(id, "100 % there", "")
 }
-
-// realWrites returns the write requests that were not dry runs.
-func realWrites(s *fakeapi.Server) (all []rpc.Write) {
-	for _, w := range s.Writes() {
-		if !w.ValidateOnly {
-			all = append(all, w)
-		}
-	}
-	return all
-}
