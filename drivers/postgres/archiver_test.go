@@ -35,7 +35,7 @@ func TestSwitchoverWaitsOnlyForAWorkingArchiver(t *testing.T) {
 	b.Driver.archiverTimeout = stepTimeout
 	must(t, two, "SELECT pg_switch_wal()")
 	for _, v := range []driverMethod{(*Driver).Prepare, (*Driver).Fence} {
-		if res := b.Do(t, v, two); strings.Contains(res.Message, "warning") {
+		if res := b.Do(t, v, two); strings.Contains(res.Message, "archiv") {
 			t.Errorf("with a slow archiver: %s", res.Message)
 		}
 	}

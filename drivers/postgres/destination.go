@@ -60,7 +60,7 @@ func (d *Driver) checkDestination(ctx context.Context, ref drivers.Ref, p resour
 	case problem != "":
 		return "", fmt.Errorf("the standby at %s differs from the primary: %s: %w", ref.Source, problem, forestall.ErrRefused)
 	case err != nil: // a failing primary may be the reason for the move
-		return "; the standby's configuration was not checked: " + err.Error(), nil
+		return "the standby's configuration was not checked: " + err.Error(), nil
 	}
 	return note, nil
 }
