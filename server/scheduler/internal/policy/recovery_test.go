@@ -159,3 +159,14 @@ func TestFormerSingleWriterIsNotRemovedToMakeRoom(t *testing.T) {
 		}
 	}
 }
+
+func TestCrashedPrimaryWithTheBestCopyRestartsWhileReportsAreLate(t *testing.T) {
+	in := fixture.Database()
+	fixture.Killed(&in)
+	in.Spec.Policy.AutonomyFor, in.Members[0].Restarts = fixture.Auto, 3
+	in.Members[0].HealthSince, in.Members[1].Seen.ReadyAt = fixture.Noon, fixture.Noon.Add(-time.Minute) // the standby is behind
+	in.Places[0].Nodes[0].Late = true
+	if d := Decide(in); d.Operation != forestall.Restart {
+		t.Errorf("got %s: %s", d.Class, d.Reason)
+	}
+}

@@ -21,7 +21,7 @@ func restartDue(k *situation.Group) bool {
 	}
 	m := k.Source
 	if k.Condition(m).Down() {
-		return prefersRestart(k) || k.Reporting(m) && k.In.Now.Sub(m.RestartedAt) >= restartDelay(k) && (HasBestCopy(k) || irreplaceable(k))
+		return prefersRestart(k) || k.In.Now.Sub(m.RestartedAt) >= restartDelay(k) && (HasBestCopy(k) || k.Reporting(m) && irreplaceable(k))
 	}
 	return hung(k) && k.In.Now.Sub(situation.Later(m.HealthSince, m.RestartedAt)) >= restartDelay(k) && irreplaceable(k)
 }

@@ -59,19 +59,33 @@ const (
 // table is the planner's whole policy, in order of priority. A rule only proposes an operation, which
 // must then pass its guards (guardtable.go). docs/reference/rules.md is generated from this table.
 //
-// A group fails over when all of this holds:
+// A group fails over (failed-move) when all of this holds:
 //
-//   - Its active instance has failed: its processes have exited, or enough observers have seen it fail
-//     for policy.on_failure.grace (health/transitions.go).
-//   - The rule failed-restart does not apply. It restarts a crashed instance on a working host first, and
-//     always if that instance has the best copy of the data.
-//   - The rule failed-move finds a standby that can take over (facts.TakeoverBy).
-//   - The former writer can be fenced without an operator: by its lease, a fence device or its agent
-//     (facts.FencingOf).
-//   - The loss is accepted (facts.LossOf). A synchronous standby loses nothing. An asynchronous one loses
-//     the writes that it has not received, which needs policy.autonomy_for.failover: auto or an operator.
-//     One that is stale, lags too far or is not confirmed to be synchronous needs --accept-data-loss.
-//   - No pause, back-off or approval holds it up, and the autonomy is auto.
+//   - Its active instance has failed. Either its processes have exited, or policy.on_failure.observers
+//     (2) have seen its probes fail for policy.on_failure.grace (3 s). See health/transitions.go.
+//   - It is not restarted instead (failed-restart). On a working host, a crashed instance is first
+//     restarted policy.on_failure.restarts (2) times per cool-down, unless one restart fails or
+//     policy.on_failure.action is move. Restarts continue if every standby would lose too much.
+//   - A standby is eligible and ready, on a working host (facts.TakeoverBy).
+//   - The former writer can be fenced without an operator (facts.FencingOf). A reporting agent stops it.
+//     Otherwise the failover waits for its lease to expire, or for a fence device.
+//   - The loss is accepted; see below.
+//   - No pause, back-off or approval blocks it, and its autonomy is auto.
+//
+// What it would lose (facts.LossOf), and what accepts that:
+//
+//   - None: the standby is synchronous, and confirmed to have every acknowledged write.
+//   - Recent: replication is asynchronous, so the writes that the standby has not received. policy.autonomy:
+//     auto does not accept this; it needs an explicit policy.autonomy_for.failover: auto, or an operator.
+//   - Unproven or unbounded: replication is synchronous but the standby is not confirmed, or it has not
+//     replicated from this primary, or it lags by more than policy.on_failure.max_lag. Only an operator can
+//     accept this, with --accept-data-loss.
+//
+// A single VM has no standby (failed-relocate). It needs shared storage, a node with room, and a fence
+// device, a watchdog or its agent to stop it. It loses the contents of its memory.
+//
+// A predicted move (risk-move) loses nothing. It stops the primary, and promotes a standby only if that
+// has replayed the primary's final position.
 var table = []rule{
 	// Deliberate stops and starts.
 	{vm.ClassStopped, vms, stops, vm.StoppedVM, vm.ApplyDesiredState,
