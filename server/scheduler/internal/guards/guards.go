@@ -252,7 +252,7 @@ func budget(name string, after, limit int, what string) forestall.Guard {
 // StillFailing is the guard that requires fresh evidence that the source is still failing.
 func StillFailing(k *situation.Group, p situation.Proposal) forestall.Guard {
 	m := p.Source
-	if p.Kind == forestall.PreProvision { // p.source is the instance to copy from, not the failed one
+	if p.Kind == forestall.PreProvision { // p.Source is the instance to copy from, not the failed one
 		m = k.Source
 	}
 	value, ok := "no recent reports", true

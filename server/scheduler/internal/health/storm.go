@@ -12,7 +12,7 @@ import (
 )
 
 // Storm mode starts when at least this percentage and this number of an environment's
-// resources have become unhealthy within situation.StormWindow. They must be on several hosts, so
+// resources have become unhealthy within StormWindow. They must be on several hosts, so
 // that a single failing host can still be evacuated.
 const (
 	stormPercent = 20
@@ -37,7 +37,7 @@ type stormTally struct {
 // zero value.
 //
 // Only recent changes of health start storm mode. It then lasts while the affected resources
-// are degraded, and until they have been healthy for situation.StormWindow. A failed resource may never
+// are degraded, and until they have been healthy for StormWindow. A failed resource may never
 // return, so it counts only while its failure is recent.
 func (t *stormTally) add(r *forestall.Resource, storm forestall.Storm, now time.Time) {
 	t.total++

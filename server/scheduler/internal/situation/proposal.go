@@ -15,7 +15,7 @@ const GuardHostReady = "host-ready"
 // Manual reports whether p is a failover that an operator requested.
 func (k *Group) Manual(p Proposal) bool { return k.In.Asked != nil && p.Kind == forestall.Failover }
 
-// Proposal is the operation that a policy rule suggests, and the reason. If act is false, it
+// Proposal is the operation that a policy rule suggests, and the reason. If Act is false, it
 // is evaluated only to show which guards would block it.
 type Proposal struct {
 	Act         bool
@@ -33,7 +33,7 @@ type Proposal struct {
 	ForGroup    forestall.GroupID // the related group that causes this operation, if any
 	Signal      string            // selects a remedy command
 	Why         string
-	// Class replaces that of the rule. final stops a rule that yields from doing so.
+	// Class replaces that of the rule. Final stops a rule that yields from doing so.
 	Class string
 	Final bool
 }
@@ -75,7 +75,7 @@ func Target(p Proposal) forestall.EnvironmentID {
 // Blocks reports whether g applies and fails.
 func Blocks(g forestall.Guard) bool { return g.Name != "" && !g.OK }
 
-// Placement is the location of a new resource. If node is empty, no node fits, and checks
+// Placement is the location of a new resource. If Node is empty, no node fits, and Checks
 // explains why.
 type Placement struct {
 	ID          forestall.ResourceID // of a listed member; empty for a new resource

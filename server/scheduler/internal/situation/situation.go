@@ -26,6 +26,7 @@ type Group struct {
 	Copies []DeclaredCopy // nil unless the spec declares a topology
 }
 
+// New classifies the members of in.
 func New(in Snapshot) *Group {
 	k := &Group{In: in, Policy: in.Spec.Policy, Can: in.Spec.Capabilities()}
 	if in.ExternalPrimary() != "" {
