@@ -38,16 +38,20 @@ var table = []layer{
 	{packages: ". routing routing/balance server/lease server/internal/ownership", may: apiTypes, why: "values and pure functions, for agents and servers alike"},
 	{packages: "scoring/consolidate", may: apiTypes + "scoring/detect scoring/calibrate scoring/hazard", third: "gonum.org/v1/gonum", why: "combines the detectors and calibration"},
 	{packages: "scoring/*", may: apiTypes, third: "gonum.org/v1/gonum", why: "one method family per package, so that each can be tested and replaced alone"},
-	{packages: "server/fsm", may: apiTypes + "server/fsm/wire", third: protobuf + "github.com/hashicorp/go-immutable-radix/v2",
-		why: "the state machine is deterministic, and checks the planner independently"},
+	{
+		packages: "server/fsm", may: apiTypes + "server/fsm/wire", third: protobuf + "github.com/hashicorp/go-immutable-radix/v2",
+		why: "the state machine is deterministic, and checks the planner independently",
+	},
 	{packages: "server/internal/facts server/internal/federation/sites", may: apiTypes + "server/fsm", why: "pure functions of the state"},
 	{packages: planner + "situation", may: planning, why: "the planner's input"},
 	{packages: planner + "health " + planner + "placement " + planner + "fixture", may: situation, why: "independent of guards and rules"},
 	{packages: planner + "guards " + planner + "vm", may: situation + planner + "placement " + planner + "guards", why: "the policy table selects rules and guards, not the reverse"},
 	{packages: "server/scheduler/...", may: planning + planner + "*", except: planner + "fixture", why: "plan, simulate, explain and backtest share this pure function"},
 	{packages: "server/operation", may: planning + "routing", why: "drivers run on agents; the server only sends tasks"},
-	{packages: "server/reconcile", may: planning + "server/scheduler server/operation server/evidence server/lease routing scoring/*",
-		why: "the simulator runs the leader loop unchanged, so it uses no network, disk or clock"},
+	{
+		packages: "server/reconcile", may: planning + "server/scheduler server/operation server/evidence server/lease routing scoring/*",
+		why: "the simulator runs the leader loop unchanged, so it uses no network, disk or clock",
+	},
 
 	// Interfaces, and one package per technology.
 	{packages: "probes drivers integrate/* server/port", may: shared, third: anyone, why: "independent of its callers and of its siblings"},
@@ -55,24 +59,34 @@ var table = []layer{
 	{packages: "drivers/* drivers/internal/*", may: shared + "drivers drivers/owned drivers/internal/* probes", third: anyone, why: "one package per technology, independent of other drivers"},
 	{packages: "routing/* internal/net/sentinel", may: shared + "routing routing/follow routing/balance", third: anyone, why: "an adapter is given routes and decides nothing"},
 	{packages: "internal/provider/ec2 cmd/provider-ec2", may: shared, third: "github.com/aws", why: "keeps the AWS SDK out of the server and the agent"},
-	{packages: "internal/provider/...", may: shared, except: "internal/provider/ec2", third: "github.com/digitalocean/go-libvirt github.com/google/uuid libvirt.org/go/libvirtxml",
-		why: "the AWS SDK stays in its own program"},
+	{
+		packages: "internal/provider/...", may: shared, except: "internal/provider/ec2", third: "github.com/digitalocean/go-libvirt github.com/google/uuid libvirt.org/go/libvirtxml",
+		why: "the AWS SDK stays in its own program",
+	},
 
 	// The API between agents, servers and operators.
-	{packages: "api/forestallpb", third: protobuf + "github.com/grpc-ecosystem/grpc-gateway/v2 google.golang.org/genproto google.golang.org/grpc",
-		why: "generated from api/proto, so that clients in other modules can import it alone"},
+	{
+		packages: "api/forestallpb", third: protobuf + "github.com/grpc-ecosystem/grpc-gateway/v2 google.golang.org/genproto google.golang.org/grpc",
+		why: "generated from api/proto, so that clients in other modules can import it alone",
+	},
 	{packages: "api/*", may: shared + "api/forestallpb api/convert api/openapi", third: anyone, why: "API adapters depend on their own interfaces, not on the server or the agent"},
 
 	// The agent and the server. Neither imports the other.
-	{packages: "agent/...", may: client + "agent/... probes drivers scoring/detect scoring/forecast routing routing/proxy", except: "agent api/rpc", third: anyone,
-		why: "an agent senses and acts, and the leader decides; cmd/agent supplies probes, drivers and sinks"},
+	{
+		packages: "agent/...", may: client + "agent/... probes drivers scoring/detect scoring/forecast routing routing/proxy", except: "agent api/rpc", third: anyone,
+		why: "an agent senses and acts, and the leader decides; cmd/agent supplies probes, drivers and sinks",
+	},
 	{packages: "server/consensus", may: shared + "server/fsm", third: anyone, why: "replicates commands without interpreting them"},
 	{packages: "server/evidence", may: shared + planning + "server/scheduler scoring/*", third: anyone, why: "stores agents' reports for the planner, and decides nothing"},
 	{packages: serverTop, may: client + "server/... scoring/* integrate/* routing", except: "server", third: anyone, why: "the server never acts on a resource: no probe, no driver, no agent"},
-	{packages: serverIdentity, may: client + "server/...", except: serverTop + "server/scheduler server/operation server/reconcile", third: anyone,
-		why: "manages servers, certificates and users, and knows nothing about groups"},
-	{packages: "server/internal/...", may: client + "server/... scoring/* routing", except: serverTop + serverIdentity, third: anyone,
-		why: "serves the log of a datacenter or of the federation, so it knows nothing about certificates, users or the other log"},
+	{
+		packages: serverIdentity, may: client + "server/...", except: serverTop + "server/scheduler server/operation server/reconcile", third: anyone,
+		why: "manages servers, certificates and users, and knows nothing about groups",
+	},
+	{
+		packages: "server/internal/...", may: client + "server/... scoring/* routing", except: serverTop + serverIdentity, third: anyone,
+		why: "serves the log of a datacenter or of the federation, so it knows nothing about certificates, users or the other log",
+	},
 
 	// The programs.
 	{packages: "cmd/agent", may: client + "agent/... probes/... drivers/... routing/...", third: anyone, why: "lists the probes and drivers, and shares no code with the server"},
@@ -86,11 +100,15 @@ var table = []layer{
 	{packages: "cmd/forestall/dev/...", may: client + "cmd/forestall/dev/... drivers agent/collect", third: anyone, why: "runs a local cluster, and records metrics as an agent does"},
 
 	// Tools and tests.
-	{packages: "sim/... internal/analysis/* internal/spec/docgen test/faultlab/... test/fakeapi bench/scale bench/cost",
-		may: client + "sim/... test/... agent/... server/... scoring/* probes/... drivers/... routing/... integrate/*", third: anyone,
-		why: "runs the product's own code in one process"},
-	{packages: "test/... bench/... jepsen-style-tests/... internal/localcluster internal/testkit/releasedata", may: client + "test/... bench/db jepsen-style-tests/...", third: anyone,
-		why: "drives the built programs from outside"},
+	{
+		packages: "sim/... internal/analysis/* internal/spec/docgen test/faultlab/... test/fakeapi bench/scale bench/cost",
+		may:      client + "sim/... test/... agent/... server/... scoring/* probes/... drivers/... routing/... integrate/*", third: anyone,
+		why: "runs the product's own code in one process",
+	},
+	{
+		packages: "test/... bench/... jepsen-style-tests/... internal/localcluster internal/testkit/releasedata", may: client + "test/... bench/db jepsen-style-tests/...", third: anyone,
+		why: "drives the built programs from outside",
+	},
 	{packages: "examples/...", may: "examples/... internal/version test/faults test/history", third: anyone, why: "examples represent users' programs, which do not import Forestall"},
 
 	// Packages that agents, servers and the CLI share.
