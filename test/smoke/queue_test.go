@@ -88,7 +88,7 @@ func TestPostgreSQLClientsAreQueuedOnlyWithoutPrimary(t *testing.T) {
 	// when the switchover starts to queue clients.
 	old := session(dsn, "BEGIN")
 	wait(t, time.Second)
-	if r := run(t, cli("group switchover db --dry-run")); !strings.Contains(r.out, "idle in transaction") || !strings.Contains(r.out, standby.GetId()+" passed") {
+	if r := run(t, cli("group switchover db --dry-run")); !strings.Contains(r.out, "idle in transaction") || !strings.Contains(r.out, standby.GetId()+": the checks passed") {
 		t.Errorf("the dry run does not report the checks on the nodes:\n%s%s", r.out, r.errout)
 	}
 	finish := writeContinuously(t, dsn)
