@@ -14,7 +14,7 @@ type feature struct {
 	used    func(GroupSpec) bool
 }
 
-// audience is who must support a feature.
+// audience is the set of components that must support a feature.
 type audience int
 
 const (
@@ -66,12 +66,12 @@ func inListen(used func(*ListenSpec) bool) func(GroupSpec) bool {
 	return func(s GroupSpec) bool { return s.Listen != nil && used(s.Listen) }
 }
 
-// newestFeature returns the newest feature above a version that s uses and that who must support.
+// newestFeature returns the newest feature above a version that s uses and that the components must support.
 // Its version is 0 if there is none.
-func (s GroupSpec) newestFeature(who audience, above uint32) (newest feature) {
+func (s GroupSpec) newestFeature(components audience, above uint32) (newest feature) {
 	search := func(all []feature) {
 		for _, f := range all {
-			if f.needs&who != 0 && f.version > max(above, newest.version) && f.used(s) {
+			if f.needs&components != 0 && f.version > max(above, newest.version) && f.used(s) {
 				newest = f
 			}
 		}

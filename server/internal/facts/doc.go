@@ -5,8 +5,8 @@
 //   - [FencingOf]: how can the writer be fenced?
 //   - [TakeoverBy]: can a destination take over?
 //
-// The planner, the operations, bulk moves and the protection status read these answers, and add only
-// who may consent to what. The table test of each function is its specification.
+// The planner, the operations, bulk moves and the protection status use these answers. They decide only
+// which risks need an operator's approval. The table test of each function is its specification.
 //
 // The state machine does not use this package. It checks the safety rules independently, so that a
 // wrong fact cannot create a second writer or lose a write.

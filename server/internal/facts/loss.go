@@ -13,7 +13,7 @@ type LossKind int
 
 // Values of LossKind.
 const (
-	// LossNone needs nobody's consent.
+	// LossNone means that no acknowledged write is lost. It needs no approval.
 	LossNone LossKind = iota
 	// LossRecent is the writes that an asynchronous standby had not received. The spec can accept it.
 	LossRecent

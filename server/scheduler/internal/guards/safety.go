@@ -11,8 +11,8 @@ import (
 	"github.com/forestall/forestall/server/scheduler/internal/situation"
 )
 
-// These guards apply the facts about fencing and data loss (safety rules 1 and 3). They add only who
-// may consent to what.
+// These guards apply the facts about fencing and data loss (safety rules 1 and 3). They decide
+// only which risks the spec accepts, and which need an operator's approval.
 
 const (
 	NameWriterPolicy = "writer-policy"
@@ -107,7 +107,7 @@ func AcceptedLoss(k *situation.Group) facts.LossKind {
 	return facts.AcceptedLoss(&k.Policy)
 }
 
-// KeepsAcknowledgedWrites checks that a failover loses no write that nobody has agreed to lose.
+// KeepsAcknowledgedWrites checks that the spec or an operator has accepted any data loss of a failover.
 func KeepsAcknowledgedWrites(k *situation.Group, p situation.Proposal) forestall.Guard {
 	const limit = "no data loss"
 	if p.Destination == nil {

@@ -74,7 +74,7 @@ func afterLoss(in situation.Snapshot, l loss) outcome {
 		o.Protection = missed
 	default:
 		if o.Protection = obstacle(k, v, o); o.State == "" {
-			o.Protection = consent(k, v, o, needsApprovalAfter(in, l))
+			o.Protection = takeoverStatus(k, v, o, needsApprovalAfter(in, l))
 		}
 	}
 	return o
@@ -106,9 +106,9 @@ func blockedBySync(k *situation.Group, commits string) forestall.Protection {
 		"add a standby, or set "+k.Can.Keys.SyncPolicy+": degrade_after 5s")
 }
 
-// consent returns whether the takeover v needs an operator. approve is the environment whose failover
+// takeoverStatus returns whether the takeover v needs an operator. approve is the environment whose failover
 // would need approval, if any.
-func consent(k *situation.Group, v policy.Verdict, o outcome, approve forestall.EnvironmentID) forestall.Protection {
+func takeoverStatus(k *situation.Group, v policy.Verdict, o outcome, approve forestall.EnvironmentID) forestall.Protection {
 	autonomy := situation.LowestAutonomy(v.Autonomy, k.Autonomy(situation.Proposal{Kind: forestall.Failover}))
 	veto := v.Vetoed()
 	unfenced := veto != nil && veto.Name == guards.NameLeaseProof || k.In.Spec.Leased() && !k.Fencing(k.Source, k.In.Status.Grants).Automatic()

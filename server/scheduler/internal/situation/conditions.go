@@ -14,8 +14,6 @@ func StoppedStandby(r *forestall.Resource) bool {
 	return r.Role == forestall.RoleStandby && (r.Tier == forestall.Warm || r.Tier == forestall.Cold)
 }
 
-// This file gives the snapshot to package facts, and names the conditions that rules often test.
-
 // copyOf returns m with its condition. m may be nil.
 func (k *Group) copyOf(m *Member) facts.Copy {
 	if m == nil {
@@ -145,9 +143,6 @@ func (k *Group) RunsOldRelease(m *Member) bool {
 	return k.MultiWriter() && other(m) && !slices.ContainsFunc(k.Active, other)
 }
 
-// This file recovers a failed group that has no usable standby. It provisions a replacement
-// wherever one fits.
-
 // Stateless reports whether a new instance may replace an active one without a standby rule.
 func (k *Group) Stateless() bool {
 	return k.In.Status.FreshStart && k.MultiWriter()
@@ -186,11 +181,9 @@ func (k *Group) ErasedByRestart() []*Member {
 	return erased
 }
 
-// A database's process can run without serving: while it loads its data, and until it is
-// activated. Its standbys may then hold the only usable copy.
-
 // MayDiscardData reports whether the planner may remove or overwrite a copy of the group's
-// data. That requires a primary that serves. Its agent's test commit counts as a passing
+// data. That requires a primary that serves; while it loads its data, a standby may hold the only
+// usable copy. Its agent's test commit counts as a passing
 // probe, because other commits may be waiting for the standby that needs the repair.
 func (k *Group) MayDiscardData() bool {
 	is := k.Condition(k.Source)
