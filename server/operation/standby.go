@@ -38,7 +38,7 @@ func (r run) prepareStandby() (s Step, pending bool) {
 // awaitReplay waits until the destination can be promoted. If it has received the former
 // primary's last writes but does not replay them, its driver unblocks the replay.
 func (r run) awaitReplay(why string) Step {
-	s, seen := wait("%s: %s", r.dst.ID, why), r.v.Seen[r.dst.ID]
+	s, seen := wait("%s", why), r.v.Seen[r.dst.ID]
 	if r.spec.Capabilities().HoldsData && r.since() >= replayGrace && seen.Replayed.Less(r.op.Final) && !seen.Received.Less(r.op.Final) {
 		t := r.standbyTask()
 		t.MinPosition = r.op.Final
