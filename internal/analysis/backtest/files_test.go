@@ -177,3 +177,17 @@ func TestImportHandlesPrometheusAuthAndQueryLimits(t *testing.T) {
 		t.Errorf("%s%v", data, labels)
 	}
 }
+
+func TestImportWaitsForABrieflyUnavailableServer(t *testing.T) {
+	var requests atomic.Int32
+	r := rangeServer(t, func(w http.ResponseWriter, _ *http.Request, _ int) (int, string, bool) {
+		status := map[int32]int{1: http.StatusServiceUnavailable, 2: http.StatusTooManyRequests}[requests.Add(1)]
+		if status != 0 {
+			http.Error(w, "not ready", status)
+		}
+		return 0, "", status == 0
+	})
+	if tables, err := r.Read(t.Context()); err != nil || len(tables[0].T) != 100 || requests.Load() != 3 {
+		t.Errorf("%d requests: %v, %v", requests.Load(), tables, err)
+	}
+}

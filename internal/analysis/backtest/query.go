@@ -18,6 +18,7 @@ import (
 	"github.com/prometheus/common/model"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/internal/net/httpauth"
 	"github.com/forestall/forestall/internal/net/promapi"
 )
@@ -27,6 +28,13 @@ const (
 	page = 10_000
 	// concurrentRequests leaves most of a server's query slots, 20 in Prometheus, to its other users.
 	concurrentRequests = 4
+	retries            = 6
+)
+
+var (
+	// errBusy marks the response of a server that is starting or overloaded, whatever the query.
+	errBusy = errors.New("try again later")
+	retry   = backoff.Policy{Min: 250 * time.Millisecond, Max: 8 * time.Second}
 )
 
 // query is a range query whose results go into a grid.
@@ -105,6 +113,9 @@ func (d *download) read(ctx context.Context, q query) error {
 // fetch adds the result of one request to the grid, and returns the time of its oldest point.
 func (d *download) fetch(ctx context.Context, q query, r promapi.Range) (oldest int64, _ error) {
 	response, err := d.post(ctx, r.Form(q.text))
+	for n := 0; errors.Is(err, errBusy) && n < retries && retry.Wait(ctx, n) == nil; n++ {
+		response, err = d.post(ctx, r.Form(q.text))
+	}
 	if err != nil {
 		return 0, err
 	}
@@ -156,8 +167,8 @@ func (r Recording) post(ctx context.Context, form url.Values) (body promapi.Resp
 		return body, fmt.Errorf("%s: set --token-file, or --header X-Scope-OrgID:TENANT for Mimir, or put USER:PASSWORD@ in the URL", res.Status)
 	case res.StatusCode/100 == 3:
 		return body, fmt.Errorf("%s: redirects are not followed; use the server's final URL", res.Status)
-	case res.StatusCode == http.StatusTooManyRequests:
-		return body, fmt.Errorf("%s: try again later", res.Status)
+	case res.StatusCode == http.StatusTooManyRequests, res.StatusCode == http.StatusServiceUnavailable && body.Error == "":
+		return body, fmt.Errorf("%s: %w", res.Status, errBusy)
 	case body.Error != "":
 		return body, &promapi.StatusError{Code: res.StatusCode, Err: errors.New(body.Error)}
 	case res.StatusCode != http.StatusOK:
