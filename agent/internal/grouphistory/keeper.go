@@ -4,6 +4,7 @@
 package grouphistory
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -127,11 +128,11 @@ func (k *Keeper) next(now time.Time) (due *search) {
 func (k *Keeper) attempt(ctx context.Context, s *search, fetch Fetch) {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
-	before := s.seam
+	before, unread := s.seam, error(nil)
 	if s.seam == 0 {
 		before = time.Now().Unix()
 	} else {
-		k.adoptLocal(s)
+		unread = k.adoptLocal(s)
 	}
 	rank, _ := k.best(s.group, before)
 	res, err := fetch(ctx, &forestallpb.FetchHistoryRequest{Group: string(s.group), Before: before, Rank: rank})
@@ -143,8 +144,8 @@ func (k *Keeper) attempt(ctx context.Context, s *search, fetch Fetch) {
 	if err == nil && res.GetProblem() != "" && (s.seam != 0 || !received) {
 		err = errors.New(res.GetProblem())
 	}
-	if s.err = err; err != nil {
-		k.cfg.Log.Debug("cannot get the group's metric history from every node", "group", s.group, "resource", s.resource, "err", err)
+	if s.err = cmp.Or(err, unread); s.err != nil {
+		k.cfg.Log.Debug("cannot get the group's metric history from every node", "group", s.group, "resource", s.resource, "err", s.err)
 		s.due, s.failures = time.Now().Add(retry.Delay(s.failures)), s.failures+1
 		return
 	}
@@ -157,10 +158,10 @@ func (k *Keeper) attempt(ctx context.Context, s *search, fetch Fetch) {
 }
 
 // adoptLocal continues the best history on this node, which needs neither servers nor other nodes.
-func (k *Keeper) adoptLocal(s *search) {
+func (k *Keeper) adoptLocal(s *search) error {
 	rank, id := k.best(s.group, s.seam)
 	if rank <= k.cfg.Pipeline.GroupHistories(s.group)[s.resource].Rank(s.seam) {
-		return
+		return nil
 	}
 	var c *evidence.HistoryCopy
 	if id == "" {
@@ -168,9 +169,11 @@ func (k *Keeper) adoptLocal(s *search) {
 	} else if data, err := k.cfg.Pipeline.SaveHistory(id); err == nil {
 		c, _ = evidence.DecodeHistoryCopy(s.group, data) // fails if the history was removed meanwhile
 	}
-	if c != nil {
-		k.adopt(s, c)
+	if c == nil {
+		return errors.New("this node's copy is unreadable; see the agent's log")
 	}
+	k.adopt(s, c)
+	return nil
 }
 
 func (k *Keeper) adopt(s *search, c *evidence.HistoryCopy) {

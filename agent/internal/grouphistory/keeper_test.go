@@ -173,3 +173,24 @@ func TestInvalidHistoryIsNotStored(t *testing.T) {
 		t.Errorf("stored %v", files)
 	}
 }
+
+func TestCopyThatIsUnreadableAtTheActivationIsReadLater(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		active, standby := newNode("a", t.TempDir(), forestall.RoleWriter), newNode("b", t.TempDir(), forestall.RoleStandby)
+		pass(5*time.Hour, active)
+		standby.source.Store(active)
+		standby.start(t)
+		pass(time.Minute, standby)
+		file := standby.path("shop")
+		if err := errors.Join(os.Rename(file, file+".away"), os.Mkdir(file, 0o700)); err != nil {
+			t.Fatal(err)
+		}
+		standby.setRole(forestall.RoleWriter)
+		pass(time.Minute, standby)
+		if err := errors.Join(os.Remove(file), os.Rename(file+".away", file)); err != nil {
+			t.Fatal(err)
+		}
+		pass(10*time.Minute, standby)
+		standby.wantDetail(t, "continued from shop-a on a: ")
+	})
+}
