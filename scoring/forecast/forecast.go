@@ -225,12 +225,13 @@ func (s *Series) Reach(limit float64, horizon time.Duration) (forestall.Forecast
 		newest, uncut, w := segment(s.t[:s.n], s.v[:s.n], floor)
 		best, bestP = mix(newest.passage(s.last, newest.at(s.last), limit), uncut.passage(s.last, uncut.at(s.last), limit), w, h)
 	}
-	roof := s.v[s.n-1]
-	if s.falls >= 2 && s.last-s.fellAt <= 2*s.between {
-		roof = math.Max(roof, s.peak) // the peak of the sawtooth
-	}
 	for i := range s.coarse {
-		r := &s.coarse[i]
+		// The peaks of a sawtooth rise with its floor. A ring without two of its drops sees the climb
+		// of one tooth, and not the floor.
+		r, roof := &s.coarse[i], s.v[s.n-1]
+		if s.falls >= 2 && s.last-s.fellAt <= 2*s.between && float64(r.t[0]) < s.fellAt-s.between {
+			roof = math.Max(roof, s.peak)
+		}
 		if p, q := r.passage(s.last, s.v[s.n-1], roof, limit, floor, h); q > bestP {
 			best, bestP = p, q
 		}

@@ -263,3 +263,14 @@ func BenchmarkObserveAndReach(b *testing.B) {
 		})
 	}
 }
+
+func TestClimbOfACrashLoopIsDatedFromItsOwnLevel(t *testing.T) {
+	var s Series
+	at := noon
+	for _, seconds := range []int{3590, 3590, 3590, 1500} { // the limit is an hour away
+		at = feed(&s, at, seconds, func(i int) float64 { return 30 + 70*float64(i)/3600 })
+	}
+	if f, _, ok := s.Reach(100, 10*time.Minute); ok && f.Probability > 0.1 {
+		t.Errorf("35 minutes are left, but the forecast is %+v", f)
+	}
+}
