@@ -43,7 +43,11 @@ var nodeMetrics = []nodeMetric{
 		"disk.used", "node_filesystem_size_bytes{} - node_filesystem_free_bytes{}",
 		"node_filesystem_size_bytes{} - node_filesystem_free_bytes{} + node_filesystem_avail_bytes{}", 0.01, true,
 	},
-	{"memory.used", "node_memory_MemTotal_bytes{} - node_memory_MemAvailable_bytes{}", "node_memory_MemTotal_bytes{}", 0.1, false},
+	{
+		"memory.used",
+		"node_memory_MemTotal_bytes{} - (node_memory_MemAvailable_bytes{} + clamp_min(node_zfs_arc_size{} - node_zfs_arc_c_min{}, 0) or node_memory_MemAvailable_bytes{})",
+		"node_memory_MemTotal_bytes{}", 0.1, false,
+	},
 	{"inodes.used", "node_filesystem_files{} - node_filesystem_files_free{}", "node_filesystem_files{}", 0.01, true},
 	{"files.open", "node_filefd_allocated{}", "node_filefd_maximum{}", 0.1, false},
 	{"conntrack.entries", "node_nf_conntrack_entries{}", "node_nf_conntrack_entries_limit{}", 0.1, false},

@@ -35,10 +35,10 @@ type Recording struct {
 // StandardMetrics selects common series of node_exporter and the client libraries.
 const StandardMetrics = `{__name__=~"node_(load1|memory_Mem(Available|Total)_bytes|filesystem_(avail|size)_bytes|filefd_(allocated|maximum)|pressure_.*_waiting_seconds_total|disk_io_time_seconds_total)|process_(cpu_seconds_total|resident_memory_bytes|(open|max)_fds)",fstype!~"tmpfs|overlay|squashfs"}`
 
-// DefaultMetrics returns StandardMetrics, and the selector for the reserved blocks, inodes and
+// DefaultMetrics returns StandardMetrics, and the selector for the ZFS cache, reserved blocks, inodes and
 // read-only flags of the same file systems.
 func DefaultMetrics() []string {
-	return []string{StandardMetrics, `{__name__=~"node_filesystem_(free_bytes|files|files_free|readonly)",fstype!~"tmpfs|overlay|squashfs"}`}
+	return []string{StandardMetrics, `{__name__=~"node_filesystem_(free_bytes|files|files_free|readonly)|node_zfs_arc_(size|c_min)",fstype!~"tmpfs|overlay|squashfs"}`}
 }
 
 const (

@@ -22,6 +22,8 @@ const (
 	diskFree     = "node_filesystem_free_bytes"
 	diskSize     = "node_filesystem_size_bytes"
 	diskReadOnly = "node_filesystem_readonly"
+	arcSize      = "node_zfs_arc_size"
+	arcLeast     = "node_zfs_arc_c_min"
 )
 
 var standard = map[string]known{
@@ -41,7 +43,7 @@ var standard = map[string]known{
 func NodeMetrics() []string {
 	return []string{
 		DiskAvailable, diskFree, diskSize, "node_filesystem_files_free", "node_filesystem_files",
-		MemoryAvailable, "node_memory_MemTotal_bytes", "node_filefd_allocated", "node_filefd_maximum",
+		MemoryAvailable, "node_memory_MemTotal_bytes", arcSize, arcLeast, "node_filefd_allocated", "node_filefd_maximum",
 	}
 }
 
@@ -89,6 +91,22 @@ func (s *search) standardSize(g *Gauge, c *Column, k known) (size []float64, rea
 		return size, readOnly
 	}
 	return size, ""
+}
+
+// withARC adds the part of the ZFS cache that shrinks under memory pressure to the available memory c,
+// as an agent does. The extremes of c are dropped, because they may be the cache's.
+func (s *search) withARC(g *Gauge, c *Column) *Column {
+	size, least := fillGaps(s.input(g, g.heading.sibling(arcSize))), fillGaps(s.input(g, g.heading.sibling(arcLeast)))
+	if size == nil {
+		return c
+	}
+	if least == nil {
+		least = s.constant(0)
+	}
+	for i, available := range c.Values {
+		size[i] = available + max(0, size[i]-least[i])
+	}
+	return &Column{Name: c.Name, Unit: c.Unit, Values: size}
 }
 
 // subtractReserve lowers size by the blocks that only root can use.

@@ -181,7 +181,9 @@ func (s *search) gauge(c *Column) (g Gauge, reason string) {
 	var size []float64 // by row
 	if known, ok := standard[h.name]; ok && !c.Converted {
 		free = known.usedMetric != ""
-		size, reason = s.standardSize(&g, c, known)
+		if size, reason = s.standardSize(&g, c, known); h.name == MemoryAvailable {
+			c = s.withARC(&g, c)
+		}
 	}
 	limit := size
 	switch r, ok := s.rule(&g, c, size != nil || reason != ""); {

@@ -76,6 +76,10 @@ func TestLimitsOfExportedColumns(t *testing.T) {
 		"limit in another unit":  {columns: []Column{column("a", 5e9)}, rules: []string{"a=100"}, want: "a: " + aboveLimit},
 		"no values":              {columns: []Column{column("a%", gap)}, want: "a%: " + TooFewRows},
 		"unmatched rule":         {columns: []Column{column("a%", 1)}, rules: []string{"b*=1"}, want: `a% 1/100..1/100; --limit: no metric matches "b*"; the metrics include ["a%"]`},
+		"ZFS cache": {
+			columns: []Column{column(MemoryAvailable, 60, 5), column("node_memory_MemTotal_bytes", 100), column("node_zfs_arc_size", 8, 65), column("node_zfs_arc_c_min", 10)},
+			want:    "memory.used 40/100..40/100",
+		},
 		"labels in the heading": {
 			columns: []Column{column(`queue{shard="a"}`, 1), column(`queue{shard="b"}`, 1)}, rules: []string{"queue=2"}, want: "queue shard=a 1/2..1/2; queue shard=b 1/2..1/2",
 		},
