@@ -189,7 +189,7 @@ sim-trace: ## Print the trace of the simulation scenario SEED
 # data sets; docs/dev/measurements.md lists their sources.
 .PHONY: need-DATA
 need-DATA: need-%:
-	@test -d "$($*)" || { echo "$* must name a directory: make $(MAKECMDGOALS) $*=DIR" >&2; exit 2; }
+	@test -d "$(firstword $($*))" || { echo "$* must name a directory: make $(MAKECMDGOALS) $*=DIR" >&2; exit 2; }
 .PHONY: train eval eval-floor eval-carried
 train: need-DATA build ## Train the shipped anomaly and wear models on the labelled data sets in DATA
 	bin/forestall backtest --data $(DATA) --train --model scoring/consolidate/learned.json.gz

@@ -84,6 +84,7 @@ func (a *Agent) onAck(ack *forestallpb.ReportAck) {
 	a.shutdown.Update(ack.GetHandOvers())
 	a.failed.acknowledge(a.router, ack.GetFailedEndpoints())
 	a.advice.Update(ack)
+	a.sampler.Adjust(ack.GetForecastAdjustments())
 	a.usage.Acknowledged(ack.GetSeq())
 	a.reads.NoteLeaderContact()
 	a.restarter.NoteLeaderContact()

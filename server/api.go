@@ -41,6 +41,7 @@ var _ interface {
 	rpc.CostBackend
 	rpc.FederationBackend
 	rpc.ForecastBackend
+	rpc.ForecastModelBackend
 	rpc.HistoryBackend
 	rpc.MonitoringBackend
 	rpc.MoveBackend

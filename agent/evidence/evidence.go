@@ -19,6 +19,7 @@ import (
 	"github.com/forestall/forestall/probes"
 	"github.com/forestall/forestall/scoring/detect"
 	"github.com/forestall/forestall/scoring/forecast"
+	"github.com/forestall/forestall/scoring/outlook"
 )
 
 // MaxSeries is the maximum number of series tracked per resource, at 2 KiB each.
@@ -32,6 +33,8 @@ const forgetAfter = 15 * time.Minute
 type Config struct {
 	Node forestall.NodeID // the observing node; the server overwrites it from the certificate
 	TTL  time.Duration    // lifetime of evidence; default 5 s
+	// Forecaster replaces the shipped model for long-term forecasts, to evaluate another.
+	Forecaster *outlook.Model
 }
 
 // Pipeline holds the detectors of one agent. It is safe for concurrent use, except as
@@ -207,7 +210,7 @@ func (p *Pipeline) Observe(b collect.Batch, spec forestall.GroupSpec) []forestal
 	defer p.mu.Unlock()
 	r := p.resource(b.Resource, b.At)
 	t := b.At.Sub(p.origin).Seconds()
-	p.openHistories(b.Resource, spec.ID, b.At)
+	p.openHistories(b.Resource, &spec, b.At)
 	if b.Resource != "" && !b.Standby && len(b.Samples) > 0 {
 		p.histories[b.Resource].noteActive(b.At)
 	}
@@ -333,7 +336,7 @@ func (p *Pipeline) ObserveProbe(id forestall.ResourceID, ps forestall.ProbeSpec,
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	r := p.resource(id, at)
-	p.openHistories(id, spec.ID, at)
+	p.openHistories(id, &spec, at)
 	w := writer{p: p, r: r, load: &r.load, t: at.Sub(p.origin).Seconds(), at: at, horizon: spec.Policy.Horizon.D(), id: id}
 	name := "probe." + ps.Name
 	if res.Verdict == probes.Fail {

@@ -18,7 +18,7 @@ type Forecast struct {
 	Resource forestall.ResourceID // empty for the host
 	collect.Sample
 	At time.Time
-	// Forecast is zero if the series is not predicted to reach its limit.
+	// Forecast has no dates if the series is not predicted to reach its limit.
 	outlook.Forecast
 	Full   bool
 	Reason string
@@ -128,12 +128,16 @@ func (s *series) describe(id forestall.ResourceID) Forecast {
 	switch soon := s.soon.lasting(); {
 	case soon != nil && !(f.Full && soon.ToLimit.Median == 0) && (f.Confidence < outlook.Likely || soon.At.Add(soon.ToLimit.Upper.D()).Unix() < f.Earliest):
 		at := func(d forestall.Duration) int64 { return soon.At.Add(d.D()).Unix() }
-		f.Forecast = outlook.Forecast{Earliest: at(soon.ToLimit.Lower), Expected: at(soon.ToLimit.Median), Latest: at(soon.ToLimit.Upper), Confidence: soon.Value}
+		f.Forecast = outlook.Forecast{
+			Earliest: at(soon.ToLimit.Lower), Expected: at(soon.ToLimit.Median), Latest: at(soon.ToLimit.Upper), Confidence: soon.Value,
+			Horizon: max(f.Horizon, history.Day), Risks: f.Risks,
+		}
+		for i, risk := range f.Risks {
+			f.Risks[i] = max(risk, soon.Value)
+		}
 		f.Reason, f.Cause = soon.Reason, soon.Cause
-	case f.Confidence > 0:
-		f.Reason = describeOutlook(s.sample, f.Forecast, s.at)
 	default:
-		f.Reason = text(nil, subjectOf(&f.Sample), " ", of(f.Value, f.Limit, f.Unit), ", no trend in ", span(s.at.Sub(f.Since)), " of history")
+		f.Reason = DescribeOutlook(s.sample, f.Forecast, s.at)
 	}
 	f.Cause = cmp.Or(f.Cause, forestall.CauseHost)
 	return f

@@ -1,6 +1,7 @@
 package evidence
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -23,13 +24,14 @@ const (
 // histories holds the long-term state of a resource's series, or of the host's. It outlives
 // restarts of the resource.
 type histories struct {
-	group   forestall.GroupID
-	series  map[string]*longTerm
-	at      time.Time // of the latest sample
-	checked time.Time // when predecessors were last looked for
-	swept   time.Time // when unused series were last looked for
-	lineage history.Lineage
-	source  Instance // whose history this one continues, if any
+	group    forestall.GroupID
+	workload string
+	series   map[string]*longTerm
+	at       time.Time // of the latest sample
+	checked  time.Time // when predecessors were last looked for
+	swept    time.Time // when unused series were last looked for
+	lineage  history.Lineage
+	source   Instance // whose history this one continues, if any
 }
 
 type longTerm struct {
@@ -40,8 +42,8 @@ type longTerm struct {
 }
 
 // openHistories prepares to record samples of a resource.
-func (p *Pipeline) openHistories(id forestall.ResourceID, group forestall.GroupID, at time.Time) {
-	h := p.histories[id]
+func (p *Pipeline) openHistories(id forestall.ResourceID, spec *forestall.GroupSpec, at time.Time) {
+	h, group := p.histories[id], spec.ID
 	if h == nil {
 		h = &histories{series: map[string]*longTerm{}}
 		p.histories[id] = h
@@ -49,7 +51,7 @@ func (p *Pipeline) openHistories(id forestall.ResourceID, group forestall.GroupI
 	if h.checked.IsZero() { // after a start of the agent, the other resources need time to appear
 		h.checked = at
 	}
-	if h.group, h.at = group, at; at.Sub(h.checked).Abs() < time.Minute {
+	if h.group, h.workload, h.at = group, cmp.Or(spec.Workload, spec.Driver), at; at.Sub(h.checked).Abs() < time.Minute {
 		return
 	}
 	h.checked = at
@@ -60,6 +62,7 @@ func (p *Pipeline) openHistories(id forestall.ResourceID, group forestall.GroupI
 			delete(p.histories, other)
 		case idle > inheritAfter && old.group == group && group != "":
 			h.adopt(old, Instance{other, p.cfg.Node}, p.cfg.Node)
+			h.inheritResults(old)
 			delete(p.histories, other)
 		case idle > inheritAfter:
 			former = append(former, other)
@@ -104,6 +107,9 @@ func (p *Pipeline) record(id forestall.ResourceID, at time.Time, s *collect.Samp
 	l := p.histories[id].get(s.Series)
 	if l == nil {
 		return nil
+	}
+	if l.Kind == "" {
+		l.Kind, l.Model = outlook.KindOf(s.Series, s.Unit), p.cfg.Forecaster
 	}
 	if l.unaligned {
 		l.unaligned = false

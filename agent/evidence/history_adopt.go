@@ -11,6 +11,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/internal/series/history"
+	"github.com/forestall/forestall/scoring/detect"
 )
 
 // maxSeriesName bounds the names in a history from another node.
@@ -145,17 +146,20 @@ func (l *longTerm) splice(part *history.Series, seam int64, align bool) {
 
 // preferGroupHistory replaces the host's forecasts of the resource's file system with the
 // resource's own, if that continues its group's history. The host's history lacks the group's
-// jobs, so it would take them for leaks.
+// jobs, so it would take them for leaks. A trend from before the group arrived is the host's own, and is kept.
 func (w *writer) preferGroupHistory() {
-	if w.p.histories[w.id].source.Resource == "" {
+	h := w.p.histories[w.id]
+	if h.source.Resource == "" {
 		return
 	}
 	for _, name := range fileSystemSeries {
 		if s := w.r.series[name]; s == nil || !s.at.Equal(w.r.at) || !w.p.repeatsHost(s) {
 			continue
 		}
+		f, _ := w.p.resources[""].series["host."+name].longTermForecast(w.at)
+		older := f.Step == 0 && w.at.Unix()-f.Lasted < h.lineage.Seam-history.Hour
 		isForecast := func(signal string) bool {
-			return strings.HasSuffix(signal, ".forecast") && forestall.SeriesOf(signal) == name
+			return strings.HasSuffix(signal, ".forecast") && forestall.SeriesOf(signal) == name && !(older && strings.HasSuffix(signal, detect.OutlookSuffix))
 		}
 		w.out = slices.DeleteFunc(w.out, func(e forestall.Evidence) bool {
 			signal, ofHost := strings.CutPrefix(e.Signal, w.prefix)

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -232,5 +233,23 @@ func TestInvalidHistoryCopiesAreRejected(t *testing.T) {
 		if _, err := DecodeHistoryCopy("shop", bytes.Replace(old.saved(), []byte(c[0]), []byte(c[1]), 1)); err == nil || !strings.Contains(err.Error(), c[2]) {
 			t.Errorf("with %.30s: got %v, want %q", c[1], err, c[2])
 		}
+	}
+}
+
+func TestTrendOfTheHostFromBeforeTheMoveStillCounts(t *testing.T) {
+	const moved = 3 * adoptDay
+	old := newTestInstance(t, 1, level(30))
+	old.run(0, moved, 10*time.Minute)
+	next := newTestInstance(t, 2, func(at time.Duration) float64 { return 60 + at.Hours()/2 })
+	next.standby = true
+	next.run(0, moved, 10*time.Minute)
+	next.standby = false
+	next.run(moved, moved+time.Minute, time.Minute)
+	next.adopt(old)
+	next.run(moved+time.Minute, moved+5*time.Minute, time.Minute)
+	if !slices.ContainsFunc(next.out, func(e forestall.Evidence) bool {
+		return strings.HasPrefix(e.Signal, "host.") && e.ToLimit != nil && e.ToLimit.Probability > 0.8 && e.ToLimit.Median.D() < 12*time.Hour
+	}) {
+		t.Errorf("no forecast of the host's disk, which is full in 8 hours: %+v", next.out)
 	}
 }

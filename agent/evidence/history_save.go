@@ -11,6 +11,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/internal/series/history"
+	"github.com/forestall/forestall/scoring/outlook"
 )
 
 // savedHistories is the stored form of the histories of one resource, or of the host.
@@ -20,9 +21,17 @@ type savedHistories struct {
 	At       time.Time            `json:"at"`
 	Series   map[string][]byte    `json:"series"`
 	// Files of earlier releases lack the remaining fields.
-	Node    forestall.NodeID `json:"node,omitempty"`
-	Lineage *history.Lineage `json:"lineage,omitempty"`
-	Source  Instance         `json:"source,omitzero"`
+	Node     forestall.NodeID       `json:"node,omitempty"`
+	Lineage  *history.Lineage       `json:"lineage,omitempty"`
+	Source   Instance               `json:"source,omitzero"`
+	Workload string                 `json:"workload,omitempty"`
+	Records  map[string]savedRecord `json:"records,omitempty"` // by series
+}
+
+// savedRecord holds the outcomes of one series' forecasts, and those that are still open.
+type savedRecord struct {
+	Kind outlook.Kind `json:"kind"`
+	outlook.Record
 }
 
 // Histories returns the time of the latest sample of each resource that has a history. The host's
@@ -46,7 +55,11 @@ func (p *Pipeline) SaveHistory(id forestall.ResourceID) ([]byte, error) {
 		return nil, nil
 	}
 	saved := savedHistories{Resource: id, Group: h.group, At: h.at, Series: map[string][]byte{}, Node: p.cfg.Node, Lineage: &h.lineage, Source: h.source}
+	saved.Workload, saved.Records = h.workload, map[string]savedRecord{}
 	for name, l := range h.series {
+		if l.Record != nil {
+			saved.Records[name] = savedRecord{l.Kind, *l.Record}
+		}
 		var err error
 		if saved.Series[name], err = l.History.MarshalBinary(); err != nil {
 			return nil, fmt.Errorf("%s: %w", name, err)
@@ -64,11 +77,14 @@ func decodeHistories(data []byte) (*histories, Instance, error) {
 	if len(saved.Series) > maxHistories {
 		return nil, Instance{}, fmt.Errorf("the history has %d series, and the limit is %d", len(saved.Series), maxHistories)
 	}
-	h := &histories{group: saved.Group, at: saved.At, source: saved.Source, series: map[string]*longTerm{}}
+	h := &histories{group: saved.Group, workload: saved.Workload, at: saved.At, source: saved.Source, series: map[string]*longTerm{}}
 	local := false // a node that only probes a resource has no other series
 	for name, encoded := range saved.Series {
 		if err := h.get(name).History.UnmarshalBinary(encoded); err != nil {
 			return nil, Instance{}, fmt.Errorf("%.100q: %w", name, err)
+		}
+		if r, ok := saved.Records[name]; ok && r.Valid() {
+			h.series[name].Kind, h.series[name].Record = r.Kind, &r.Record
 		}
 		local = local || !strings.HasPrefix(name, "probe.")
 	}
@@ -101,6 +117,7 @@ func (p *Pipeline) LoadHistory(data []byte) error {
 	for _, name := range slices.Sorted(maps.Keys(saved.series)) {
 		h.backfill(name, saved.series[name].History)
 	}
+	h.inheritResults(saved)
 	return nil
 }
 

@@ -58,6 +58,9 @@ func (s *series) longTermForecast(at time.Time) (outlook.Forecast, bool) {
 	// last for hours, so the long-term forecast applies Doubt only to series measured in bytes.
 	if doubt := s.sample.Doubt; s.sample.Unit == "bytes" && doubt > 0 && doubt <= 1 {
 		f.Confidence *= 1 - doubt
+		for i := range f.Risks {
+			f.Risks[i] *= 1 - doubt
+		}
 	}
 	return f, ok
 }
@@ -74,24 +77,33 @@ func (w *writer) outlook(s *series, short *forestall.Evidence) {
 		return
 	}
 	if l := s.long; l.signal == "" || l.described != f {
-		l.signal, l.described, l.reason = strings.TrimSuffix(short.Signal, ".forecast")+detect.OutlookSuffix, f, describeOutlook(s.sample, f, w.at)
+		l.signal, l.described, l.reason = strings.TrimSuffix(short.Signal, ".forecast")+detect.OutlookSuffix, f, DescribeOutlook(s.sample, f, w.at)
 	}
 	w.add(forestall.Evidence{
 		Signal: s.long.signal, Measure: short.Measure, Limit: short.Limit, Unit: short.Unit, Cause: s.sample.Cause, Reason: s.long.reason,
-		ToLimit: &forestall.Forecast{Lower: left(f.Earliest), Median: left(f.Expected), Upper: left(f.Latest), Horizon: left(f.Latest), Probability: f.Confidence},
+		ToLimit: &forestall.Forecast{Lower: left(f.Earliest), Median: left(f.Expected), Upper: left(f.Latest), Horizon: left(w.at.Unix() + f.Horizon), Probability: f.Confidence},
 	})
 }
 
-func describeOutlook(s collect.Sample, f outlook.Forecast, now time.Time) string {
-	until := func(at int64) string { return span(max(0, time.Unix(at, 0).Sub(now))) }
-	growth := ""
-	if f.Slope > 0 {
+// DescribeOutlook explains the long-term forecast f, given the latest sample of its series.
+func DescribeOutlook(s collect.Sample, f outlook.Forecast, now time.Time) string {
+	seconds := func(n int64) string { return span(max(0, time.Duration(n)*time.Second)) }
+	until := func(at int64) string { return seconds(at - now.Unix()) }
+	used, growth := text(nil, subjectOf(&s), " ", of(s.Value, s.Limit, s.Unit)), ""
+	switch {
+	case f.Horizon == 0:
+		return text(nil, used, ", not forecast yet: that needs ", seconds(outlook.ShortestHistory), " of history")
+	case f.Confidence == 0:
+		return text(nil, used, ", unlikely to reach the limit within ", seconds(f.Horizon))
+	case f.Step > 0:
+		growth = text(nil, ", +", figure(f.Slope*float64(f.Lasted), s.Unit), " in ", seconds(f.Lasted), " in steps of up to ", figure(f.Step, s.Unit))
+	case f.Slope > 0:
 		unit, name := history.Day, "/day"
 		if f.Expected-now.Unix() < history.Day && f.Lasted < history.Day {
 			unit, name = history.Hour, "/h"
 		}
-		growth = text(nil, ", +", figure(f.Slope*float64(unit), s.Unit), name, " for ", span(time.Duration(f.Lasted)*time.Second))
+		growth = text(nil, ", +", figure(f.Slope*float64(unit), s.Unit), name, " for ", seconds(f.Lasted))
 	}
 	subject := map[int64]string{0: "limit", history.Day: "the daily peak reaches the limit", history.Week: "the weekly peak reaches the limit"}[f.Period]
-	return text(nil, subjectOf(&s), " ", of(s.Value, s.Limit, s.Unit), growth, ": ", subject, " in ", until(f.Expected), " (", until(f.Earliest), "..", until(f.Latest), ")")
+	return text(nil, used, growth, ": ", subject, " in ", until(f.Expected), " (", until(f.Earliest), "..", until(f.Latest), ")")
 }

@@ -100,9 +100,13 @@ func (x *ListForecastsRequest) GetOffset() int32 {
 }
 
 type ListForecastsResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Forecasts     []*SeriesForecast      `protobuf:"bytes,1,rep,name=forecasts,proto3" json:"forecasts,omitempty"`
-	Total         int32                  `protobuf:"varint,2,opt,name=total,proto3" json:"total,omitempty"` // of all pages
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Forecasts []*SeriesForecast      `protobuf:"bytes,1,rep,name=forecasts,proto3" json:"forecasts,omitempty"`
+	Total     int32                  `protobuf:"varint,2,opt,name=total,proto3" json:"total,omitempty"` // of all pages
+	// The first page also has the models of the hosts and of the selected groups' workloads, and the
+	// sum of their accuracy.
+	Models        []*ForecastModel  `protobuf:"bytes,3,rep,name=models,proto3" json:"models,omitempty"`
+	Accuracy      *ForecastAccuracy `protobuf:"bytes,4,opt,name=accuracy,proto3" json:"accuracy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -151,6 +155,20 @@ func (x *ListForecastsResponse) GetTotal() int32 {
 	return 0
 }
 
+func (x *ListForecastsResponse) GetModels() []*ForecastModel {
+	if x != nil {
+		return x.Models
+	}
+	return nil
+}
+
+func (x *ListForecastsResponse) GetAccuracy() *ForecastAccuracy {
+	if x != nil {
+		return x.Accuracy
+	}
+	return nil
+}
+
 // SeriesForecast tells when one series of a resource or of a node will reach its limit.
 type SeriesForecast struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -163,22 +181,24 @@ type SeriesForecast struct {
 	Limit    float64                `protobuf:"fixed64,7,opt,name=limit,proto3" json:"limit,omitempty"`
 	Unit     string                 `protobuf:"bytes,8,opt,name=unit,proto3" json:"unit,omitempty"` // bytes, seconds, count, or empty if unknown
 	At       *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=at,proto3" json:"at,omitempty"`     // of the value
-	// When the limit will be reached if the growth continues, with the 80 % interval. They
-	// are absent if no limit is in sight. A steady series can have an unlikely forecast.
-	Expected      *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=expected,proto3" json:"expected,omitempty"`
-	Earliest      *timestamppb.Timestamp `protobuf:"bytes,11,opt,name=earliest,proto3" json:"earliest,omitempty"`
-	Latest        *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=latest,proto3" json:"latest,omitempty"`
-	Confidence    float64                `protobuf:"fixed64,13,opt,name=confidence,proto3" json:"confidence,omitempty"` // probability that the growth continues until the limit
-	Cause         string                 `protobuf:"bytes,14,opt,name=cause,proto3" json:"cause,omitempty"`             // host, or workload if the series would be the same on any host
-	Reason        string                 `protobuf:"bytes,15,opt,name=reason,proto3" json:"reason,omitempty"`
-	NearlyFull    bool                   `protobuf:"varint,16,opt,name=nearly_full,json=nearlyFull,proto3" json:"nearly_full,omitempty"` // at 95 % of the limit for 15 minutes, or at 99 % for one
-	HistorySince  *timestamppb.Timestamp `protobuf:"bytes,17,opt,name=history_since,json=historySince,proto3" json:"history_since,omitempty"`
-	Chart         *ForecastChart         `protobuf:"bytes,18,opt,name=chart,proto3" json:"chart,omitempty"`
-	Plan          *ForecastPlan          `protobuf:"bytes,19,opt,name=plan,proto3" json:"plan,omitempty"`                                         // absent for a steady series
-	PeriodSeconds uint32                 `protobuf:"varint,20,opt,name=period_seconds,json=periodSeconds,proto3" json:"period_seconds,omitempty"` // a day or a week if a recurring peak reaches the limit
-	SeedingError  string                 `protobuf:"bytes,21,opt,name=seeding_error,json=seedingError,proto3" json:"seeding_error,omitempty"`     // why the history could not be seeded from Prometheus
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// When the limit will be reached, if that happens within the horizon, with the 80 % interval.
+	// They are absent if no limit is in sight. A steady series can have an unlikely forecast.
+	Expected       *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=expected,proto3" json:"expected,omitempty"`
+	Earliest       *timestamppb.Timestamp `protobuf:"bytes,11,opt,name=earliest,proto3" json:"earliest,omitempty"`
+	Latest         *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=latest,proto3" json:"latest,omitempty"`
+	Confidence     float64                `protobuf:"fixed64,13,opt,name=confidence,proto3" json:"confidence,omitempty"` // probability of reaching the limit within the horizon; 0 without dates
+	Cause          string                 `protobuf:"bytes,14,opt,name=cause,proto3" json:"cause,omitempty"`             // host, or workload if the series would be the same on any host
+	Reason         string                 `protobuf:"bytes,15,opt,name=reason,proto3" json:"reason,omitempty"`
+	NearlyFull     bool                   `protobuf:"varint,16,opt,name=nearly_full,json=nearlyFull,proto3" json:"nearly_full,omitempty"` // at 95 % of the limit for 15 minutes, or at 99 % for one
+	HistorySince   *timestamppb.Timestamp `protobuf:"bytes,17,opt,name=history_since,json=historySince,proto3" json:"history_since,omitempty"`
+	Chart          *ForecastChart         `protobuf:"bytes,18,opt,name=chart,proto3" json:"chart,omitempty"`
+	Plan           *ForecastPlan          `protobuf:"bytes,19,opt,name=plan,proto3" json:"plan,omitempty"`                                            // absent for a steady series
+	PeriodSeconds  uint32                 `protobuf:"varint,20,opt,name=period_seconds,json=periodSeconds,proto3" json:"period_seconds,omitempty"`    // a day or a week if a recurring peak reaches the limit
+	SeedingError   string                 `protobuf:"bytes,21,opt,name=seeding_error,json=seedingError,proto3" json:"seeding_error,omitempty"`        // why the history could not be seeded from Prometheus
+	Risks          []*ForecastRisk        `protobuf:"bytes,22,rep,name=risks,proto3" json:"risks,omitempty"`                                          // within 1, 3 and 14 days, as far as the horizon reaches
+	HorizonSeconds uint32                 `protobuf:"varint,23,opt,name=horizon_seconds,json=horizonSeconds,proto3" json:"horizon_seconds,omitempty"` // how far ahead the forecast looks; 0 if the history is too short
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *SeriesForecast) Reset() {
@@ -358,6 +378,270 @@ func (x *SeriesForecast) GetSeedingError() string {
 	return ""
 }
 
+func (x *SeriesForecast) GetRisks() []*ForecastRisk {
+	if x != nil {
+		return x.Risks
+	}
+	return nil
+}
+
+func (x *SeriesForecast) GetHorizonSeconds() uint32 {
+	if x != nil {
+		return x.HorizonSeconds
+	}
+	return 0
+}
+
+// ForecastRisk is the probability that a series reaches its limit within some time.
+type ForecastRisk struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	WithinSeconds uint32                 `protobuf:"varint,1,opt,name=within_seconds,json=withinSeconds,proto3" json:"within_seconds,omitempty"`
+	Probability   float64                `protobuf:"fixed64,2,opt,name=probability,proto3" json:"probability,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ForecastRisk) Reset() {
+	*x = ForecastRisk{}
+	mi := &file_forestall_v1_forecast_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ForecastRisk) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ForecastRisk) ProtoMessage() {}
+
+func (x *ForecastRisk) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_forecast_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ForecastRisk.ProtoReflect.Descriptor instead.
+func (*ForecastRisk) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_forecast_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *ForecastRisk) GetWithinSeconds() uint32 {
+	if x != nil {
+		return x.WithinSeconds
+	}
+	return 0
+}
+
+func (x *ForecastRisk) GetProbability() float64 {
+	if x != nil {
+		return x.Probability
+	}
+	return 0
+}
+
+// ForecastAccuracy counts how earlier forecasts turned out. Real limits are reached rarely, so the
+// first four fields are about hypothetical limits.
+type ForecastAccuracy struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Forecasts     uint32                 `protobuf:"varint,1,opt,name=forecasts,proto3" json:"forecasts,omitempty"`                           // likely forecasts whose horizon has passed
+	Predicted     float64                `protobuf:"fixed64,2,opt,name=predicted,proto3" json:"predicted,omitempty"`                          // the sum of their confidences
+	Reached       uint32                 `protobuf:"varint,3,opt,name=reached,proto3" json:"reached,omitempty"`                               // those whose limit was reached
+	Covered       uint32                 `protobuf:"varint,4,opt,name=covered,proto3" json:"covered,omitempty"`                               // those whose limit was reached within the 80 % interval
+	TrueAlerts    uint32                 `protobuf:"varint,5,opt,name=true_alerts,json=trueAlerts,proto3" json:"true_alerts,omitempty"`       // alerts after which the real limit was reached
+	FalseAlerts   uint32                 `protobuf:"varint,6,opt,name=false_alerts,json=falseAlerts,proto3" json:"false_alerts,omitempty"`    // alerts after which it was not reached within 14 days
+	HiddenAlerts  uint32                 `protobuf:"varint,7,opt,name=hidden_alerts,json=hiddenAlerts,proto3" json:"hidden_alerts,omitempty"` // alerts during which the instance was restarted or moved
+	OpenAlerts    uint32                 `protobuf:"varint,8,opt,name=open_alerts,json=openAlerts,proto3" json:"open_alerts,omitempty"`       // alerts whose outcome is not known yet
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ForecastAccuracy) Reset() {
+	*x = ForecastAccuracy{}
+	mi := &file_forestall_v1_forecast_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ForecastAccuracy) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ForecastAccuracy) ProtoMessage() {}
+
+func (x *ForecastAccuracy) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_forecast_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ForecastAccuracy.ProtoReflect.Descriptor instead.
+func (*ForecastAccuracy) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_forecast_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *ForecastAccuracy) GetForecasts() uint32 {
+	if x != nil {
+		return x.Forecasts
+	}
+	return 0
+}
+
+func (x *ForecastAccuracy) GetPredicted() float64 {
+	if x != nil {
+		return x.Predicted
+	}
+	return 0
+}
+
+func (x *ForecastAccuracy) GetReached() uint32 {
+	if x != nil {
+		return x.Reached
+	}
+	return 0
+}
+
+func (x *ForecastAccuracy) GetCovered() uint32 {
+	if x != nil {
+		return x.Covered
+	}
+	return 0
+}
+
+func (x *ForecastAccuracy) GetTrueAlerts() uint32 {
+	if x != nil {
+		return x.TrueAlerts
+	}
+	return 0
+}
+
+func (x *ForecastAccuracy) GetFalseAlerts() uint32 {
+	if x != nil {
+		return x.FalseAlerts
+	}
+	return 0
+}
+
+func (x *ForecastAccuracy) GetHiddenAlerts() uint32 {
+	if x != nil {
+		return x.HiddenAlerts
+	}
+	return 0
+}
+
+func (x *ForecastAccuracy) GetOpenAlerts() uint32 {
+	if x != nil {
+		return x.OpenAlerts
+	}
+	return 0
+}
+
+// ForecastModel describes the forecaster of one workload and kind of series.
+type ForecastModel struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Workload string                 `protobuf:"bytes,1,opt,name=workload,proto3" json:"workload,omitempty"` // empty for the series of hosts
+	Kind     string                 `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`         // disk, memory, count or other
+	// With shipped, there are too few trials for a refit. With shadow, a refitted model exists, but
+	// has not been clearly better. With refitted, it is in use.
+	Status        string            `protobuf:"bytes,3,opt,name=status,proto3" json:"status,omitempty"`
+	Accuracy      *ForecastAccuracy `protobuf:"bytes,4,opt,name=accuracy,proto3" json:"accuracy,omitempty"`
+	FittedTrials  uint32            `protobuf:"varint,5,opt,name=fitted_trials,json=fittedTrials,proto3" json:"fitted_trials,omitempty"` // the trials before the last whole week
+	TestedTrials  uint32            `protobuf:"varint,6,opt,name=tested_trials,json=testedTrials,proto3" json:"tested_trials,omitempty"` // those of that week
+	Gain          float64           `protobuf:"fixed64,7,opt,name=gain,proto3" json:"gain,omitempty"`                                    // share by which the refitted model's log loss on the tested trials is lower
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ForecastModel) Reset() {
+	*x = ForecastModel{}
+	mi := &file_forestall_v1_forecast_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ForecastModel) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ForecastModel) ProtoMessage() {}
+
+func (x *ForecastModel) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_forecast_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ForecastModel.ProtoReflect.Descriptor instead.
+func (*ForecastModel) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_forecast_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *ForecastModel) GetWorkload() string {
+	if x != nil {
+		return x.Workload
+	}
+	return ""
+}
+
+func (x *ForecastModel) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *ForecastModel) GetStatus() string {
+	if x != nil {
+		return x.Status
+	}
+	return ""
+}
+
+func (x *ForecastModel) GetAccuracy() *ForecastAccuracy {
+	if x != nil {
+		return x.Accuracy
+	}
+	return nil
+}
+
+func (x *ForecastModel) GetFittedTrials() uint32 {
+	if x != nil {
+		return x.FittedTrials
+	}
+	return 0
+}
+
+func (x *ForecastModel) GetTestedTrials() uint32 {
+	if x != nil {
+		return x.TestedTrials
+	}
+	return 0
+}
+
+func (x *ForecastModel) GetGain() float64 {
+	if x != nil {
+		return x.Gain
+	}
+	return 0
+}
+
 // ForecastChart holds the lowest and highest values of recent intervals. Intervals without
 // samples are left out.
 type ForecastChart struct {
@@ -373,7 +657,7 @@ type ForecastChart struct {
 
 func (x *ForecastChart) Reset() {
 	*x = ForecastChart{}
-	mi := &file_forestall_v1_forecast_proto_msgTypes[3]
+	mi := &file_forestall_v1_forecast_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -385,7 +669,7 @@ func (x *ForecastChart) String() string {
 func (*ForecastChart) ProtoMessage() {}
 
 func (x *ForecastChart) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forecast_proto_msgTypes[3]
+	mi := &file_forestall_v1_forecast_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -398,7 +682,7 @@ func (x *ForecastChart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForecastChart.ProtoReflect.Descriptor instead.
 func (*ForecastChart) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forecast_proto_rawDescGZIP(), []int{3}
+	return file_forestall_v1_forecast_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ForecastChart) GetStart() *timestamppb.Timestamp {
@@ -451,7 +735,7 @@ type ForecastPlan struct {
 
 func (x *ForecastPlan) Reset() {
 	*x = ForecastPlan{}
-	mi := &file_forestall_v1_forecast_proto_msgTypes[4]
+	mi := &file_forestall_v1_forecast_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -463,7 +747,7 @@ func (x *ForecastPlan) String() string {
 func (*ForecastPlan) ProtoMessage() {}
 
 func (x *ForecastPlan) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forecast_proto_msgTypes[4]
+	mi := &file_forestall_v1_forecast_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -476,7 +760,7 @@ func (x *ForecastPlan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForecastPlan.ProtoReflect.Descriptor instead.
 func (*ForecastPlan) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forecast_proto_rawDescGZIP(), []int{4}
+	return file_forestall_v1_forecast_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ForecastPlan) GetSummary() string {
@@ -518,13 +802,14 @@ func (x *ForecastPlan) GetGroups() []string {
 type ForecastReport struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Forecasts     []*SeriesForecast      `protobuf:"bytes,1,rep,name=forecasts,proto3" json:"forecasts,omitempty"`
+	Results       []*ForecastResults     `protobuf:"bytes,2,rep,name=results,proto3" json:"results,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ForecastReport) Reset() {
 	*x = ForecastReport{}
-	mi := &file_forestall_v1_forecast_proto_msgTypes[5]
+	mi := &file_forestall_v1_forecast_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -536,7 +821,7 @@ func (x *ForecastReport) String() string {
 func (*ForecastReport) ProtoMessage() {}
 
 func (x *ForecastReport) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forecast_proto_msgTypes[5]
+	mi := &file_forestall_v1_forecast_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -549,7 +834,7 @@ func (x *ForecastReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForecastReport.ProtoReflect.Descriptor instead.
 func (*ForecastReport) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forecast_proto_rawDescGZIP(), []int{5}
+	return file_forestall_v1_forecast_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ForecastReport) GetForecasts() []*SeriesForecast {
@@ -557,6 +842,221 @@ func (x *ForecastReport) GetForecasts() []*SeriesForecast {
 		return x.Forecasts
 	}
 	return nil
+}
+
+func (x *ForecastReport) GetResults() []*ForecastResults {
+	if x != nil {
+		return x.Results
+	}
+	return nil
+}
+
+// ForecastResults holds the outcomes of one node's forecasts, for one workload and kind of series.
+type ForecastResults struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Workload string                 `protobuf:"bytes,1,opt,name=workload,proto3" json:"workload,omitempty"`
+	Kind     string                 `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
+	Accuracy *ForecastAccuracy      `protobuf:"bytes,3,opt,name=accuracy,proto3" json:"accuracy,omitempty"`
+	Week     int64                  `protobuf:"varint,4,opt,name=week,proto3" json:"week,omitempty"` // of current, counted from 1970
+	// Each is empty, or has the number of trials and of reached limits for each horizon and risk.
+	Current       []float32 `protobuf:"fixed32,5,rep,packed,name=current,proto3" json:"current,omitempty"`
+	Previous      []float32 `protobuf:"fixed32,6,rep,packed,name=previous,proto3" json:"previous,omitempty"`
+	Earlier       []float32 `protobuf:"fixed32,7,rep,packed,name=earlier,proto3" json:"earlier,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ForecastResults) Reset() {
+	*x = ForecastResults{}
+	mi := &file_forestall_v1_forecast_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ForecastResults) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ForecastResults) ProtoMessage() {}
+
+func (x *ForecastResults) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_forecast_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ForecastResults.ProtoReflect.Descriptor instead.
+func (*ForecastResults) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_forecast_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *ForecastResults) GetWorkload() string {
+	if x != nil {
+		return x.Workload
+	}
+	return ""
+}
+
+func (x *ForecastResults) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *ForecastResults) GetAccuracy() *ForecastAccuracy {
+	if x != nil {
+		return x.Accuracy
+	}
+	return nil
+}
+
+func (x *ForecastResults) GetWeek() int64 {
+	if x != nil {
+		return x.Week
+	}
+	return 0
+}
+
+func (x *ForecastResults) GetCurrent() []float32 {
+	if x != nil {
+		return x.Current
+	}
+	return nil
+}
+
+func (x *ForecastResults) GetPrevious() []float32 {
+	if x != nil {
+		return x.Previous
+	}
+	return nil
+}
+
+func (x *ForecastResults) GetEarlier() []float32 {
+	if x != nil {
+		return x.Earlier
+	}
+	return nil
+}
+
+// ForecastAdjustments lists the refitted models that an agent should use. It replaces the previous list.
+type ForecastAdjustments struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Adjustments   []*ForecastAdjustment  `protobuf:"bytes,1,rep,name=adjustments,proto3" json:"adjustments,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ForecastAdjustments) Reset() {
+	*x = ForecastAdjustments{}
+	mi := &file_forestall_v1_forecast_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ForecastAdjustments) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ForecastAdjustments) ProtoMessage() {}
+
+func (x *ForecastAdjustments) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_forecast_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ForecastAdjustments.ProtoReflect.Descriptor instead.
+func (*ForecastAdjustments) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_forecast_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *ForecastAdjustments) GetAdjustments() []*ForecastAdjustment {
+	if x != nil {
+		return x.Adjustments
+	}
+	return nil
+}
+
+// ForecastAdjustment changes the log odds of the shipped model's risks.
+type ForecastAdjustment struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Workload      string                 `protobuf:"bytes,1,opt,name=workload,proto3" json:"workload,omitempty"`
+	Kind          string                 `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
+	Shifts        []float64              `protobuf:"fixed64,3,rep,packed,name=shifts,proto3" json:"shifts,omitempty"` // one for each horizon
+	Sharpen       float64                `protobuf:"fixed64,4,opt,name=sharpen,proto3" json:"sharpen,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ForecastAdjustment) Reset() {
+	*x = ForecastAdjustment{}
+	mi := &file_forestall_v1_forecast_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ForecastAdjustment) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ForecastAdjustment) ProtoMessage() {}
+
+func (x *ForecastAdjustment) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_forecast_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ForecastAdjustment.ProtoReflect.Descriptor instead.
+func (*ForecastAdjustment) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_forecast_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *ForecastAdjustment) GetWorkload() string {
+	if x != nil {
+		return x.Workload
+	}
+	return ""
+}
+
+func (x *ForecastAdjustment) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *ForecastAdjustment) GetShifts() []float64 {
+	if x != nil {
+		return x.Shifts
+	}
+	return nil
+}
+
+func (x *ForecastAdjustment) GetSharpen() float64 {
+	if x != nil {
+		return x.Sharpen
+	}
+	return 0
 }
 
 var File_forestall_v1_forecast_proto protoreflect.FileDescriptor
@@ -569,10 +1069,12 @@ const file_forestall_v1_forecast_proto_rawDesc = "" +
 	"\x03all\x18\x02 \x01(\bR\x03all\x12\x16\n" +
 	"\x06charts\x18\x03 \x01(\bR\x06charts\x12\x1b\n" +
 	"\tpage_size\x18\x04 \x01(\x05R\bpageSize\x12\x16\n" +
-	"\x06offset\x18\x05 \x01(\x05R\x06offset\"i\n" +
+	"\x06offset\x18\x05 \x01(\x05R\x06offset\"\xda\x01\n" +
 	"\x15ListForecastsResponse\x12:\n" +
 	"\tforecasts\x18\x01 \x03(\v2\x1c.forestall.v1.SeriesForecastR\tforecasts\x12\x14\n" +
-	"\x05total\x18\x02 \x01(\x05R\x05total\"\xf5\x05\n" +
+	"\x05total\x18\x02 \x01(\x05R\x05total\x123\n" +
+	"\x06models\x18\x03 \x03(\v2\x1b.forestall.v1.ForecastModelR\x06models\x12:\n" +
+	"\baccuracy\x18\x04 \x01(\v2\x1e.forestall.v1.ForecastAccuracyR\baccuracy\"\xd0\x06\n" +
 	"\x0eSeriesForecast\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\tR\x05group\x12\x1a\n" +
@@ -598,7 +1100,31 @@ const file_forestall_v1_forecast_proto_rawDesc = "" +
 	"\x05chart\x18\x12 \x01(\v2\x1b.forestall.v1.ForecastChartR\x05chart\x12.\n" +
 	"\x04plan\x18\x13 \x01(\v2\x1a.forestall.v1.ForecastPlanR\x04plan\x12%\n" +
 	"\x0eperiod_seconds\x18\x14 \x01(\rR\rperiodSeconds\x12#\n" +
-	"\rseeding_error\x18\x15 \x01(\tR\fseedingError\"\xa4\x01\n" +
+	"\rseeding_error\x18\x15 \x01(\tR\fseedingError\x120\n" +
+	"\x05risks\x18\x16 \x03(\v2\x1a.forestall.v1.ForecastRiskR\x05risks\x12'\n" +
+	"\x0fhorizon_seconds\x18\x17 \x01(\rR\x0ehorizonSeconds\"W\n" +
+	"\fForecastRisk\x12%\n" +
+	"\x0ewithin_seconds\x18\x01 \x01(\rR\rwithinSeconds\x12 \n" +
+	"\vprobability\x18\x02 \x01(\x01R\vprobability\"\x8c\x02\n" +
+	"\x10ForecastAccuracy\x12\x1c\n" +
+	"\tforecasts\x18\x01 \x01(\rR\tforecasts\x12\x1c\n" +
+	"\tpredicted\x18\x02 \x01(\x01R\tpredicted\x12\x18\n" +
+	"\areached\x18\x03 \x01(\rR\areached\x12\x18\n" +
+	"\acovered\x18\x04 \x01(\rR\acovered\x12\x1f\n" +
+	"\vtrue_alerts\x18\x05 \x01(\rR\n" +
+	"trueAlerts\x12!\n" +
+	"\ffalse_alerts\x18\x06 \x01(\rR\vfalseAlerts\x12#\n" +
+	"\rhidden_alerts\x18\a \x01(\rR\fhiddenAlerts\x12\x1f\n" +
+	"\vopen_alerts\x18\b \x01(\rR\n" +
+	"openAlerts\"\xf1\x01\n" +
+	"\rForecastModel\x12\x1a\n" +
+	"\bworkload\x18\x01 \x01(\tR\bworkload\x12\x12\n" +
+	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x16\n" +
+	"\x06status\x18\x03 \x01(\tR\x06status\x12:\n" +
+	"\baccuracy\x18\x04 \x01(\v2\x1e.forestall.v1.ForecastAccuracyR\baccuracy\x12#\n" +
+	"\rfitted_trials\x18\x05 \x01(\rR\ffittedTrials\x12#\n" +
+	"\rtested_trials\x18\x06 \x01(\rR\ftestedTrials\x12\x12\n" +
+	"\x04gain\x18\a \x01(\x01R\x04gain\"\xa4\x01\n" +
 	"\rForecastChart\x120\n" +
 	"\x05start\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x05start\x12!\n" +
 	"\fstep_seconds\x18\x02 \x01(\rR\vstepSeconds\x12\x14\n" +
@@ -611,9 +1137,25 @@ const file_forestall_v1_forecast_proto_rawDesc = "" +
 	"standby_at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\tstandbyAt\x123\n" +
 	"\amove_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x06moveAt\x12\x1c\n" +
 	"\tautomatic\x18\x04 \x01(\bR\tautomatic\x12\x16\n" +
-	"\x06groups\x18\x05 \x03(\tR\x06groups\"L\n" +
+	"\x06groups\x18\x05 \x03(\tR\x06groups\"\x85\x01\n" +
 	"\x0eForecastReport\x12:\n" +
-	"\tforecasts\x18\x01 \x03(\v2\x1c.forestall.v1.SeriesForecastR\tforecasts2|\n" +
+	"\tforecasts\x18\x01 \x03(\v2\x1c.forestall.v1.SeriesForecastR\tforecasts\x127\n" +
+	"\aresults\x18\x02 \x03(\v2\x1d.forestall.v1.ForecastResultsR\aresults\"\xe1\x01\n" +
+	"\x0fForecastResults\x12\x1a\n" +
+	"\bworkload\x18\x01 \x01(\tR\bworkload\x12\x12\n" +
+	"\x04kind\x18\x02 \x01(\tR\x04kind\x12:\n" +
+	"\baccuracy\x18\x03 \x01(\v2\x1e.forestall.v1.ForecastAccuracyR\baccuracy\x12\x12\n" +
+	"\x04week\x18\x04 \x01(\x03R\x04week\x12\x18\n" +
+	"\acurrent\x18\x05 \x03(\x02R\acurrent\x12\x1a\n" +
+	"\bprevious\x18\x06 \x03(\x02R\bprevious\x12\x18\n" +
+	"\aearlier\x18\a \x03(\x02R\aearlier\"Y\n" +
+	"\x13ForecastAdjustments\x12B\n" +
+	"\vadjustments\x18\x01 \x03(\v2 .forestall.v1.ForecastAdjustmentR\vadjustments\"v\n" +
+	"\x12ForecastAdjustment\x12\x1a\n" +
+	"\bworkload\x18\x01 \x01(\tR\bworkload\x12\x12\n" +
+	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x16\n" +
+	"\x06shifts\x18\x03 \x03(\x01R\x06shifts\x12\x18\n" +
+	"\asharpen\x18\x04 \x01(\x01R\asharpen2|\n" +
 	"\tForecasts\x12o\n" +
 	"\rListForecasts\x12\".forestall.v1.ListForecastsRequest\x1a#.forestall.v1.ListForecastsResponse\"\x15\x82\xd3\xe4\x93\x02\x0f\x12\r/v1/forecastsB0Z.github.com/forestall/forestall/api/forestallpbb\x06proto3"
 
@@ -629,36 +1171,49 @@ func file_forestall_v1_forecast_proto_rawDescGZIP() []byte {
 	return file_forestall_v1_forecast_proto_rawDescData
 }
 
-var file_forestall_v1_forecast_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_forestall_v1_forecast_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_forestall_v1_forecast_proto_goTypes = []any{
 	(*ListForecastsRequest)(nil),  // 0: forestall.v1.ListForecastsRequest
 	(*ListForecastsResponse)(nil), // 1: forestall.v1.ListForecastsResponse
 	(*SeriesForecast)(nil),        // 2: forestall.v1.SeriesForecast
-	(*ForecastChart)(nil),         // 3: forestall.v1.ForecastChart
-	(*ForecastPlan)(nil),          // 4: forestall.v1.ForecastPlan
-	(*ForecastReport)(nil),        // 5: forestall.v1.ForecastReport
-	(*timestamppb.Timestamp)(nil), // 6: google.protobuf.Timestamp
+	(*ForecastRisk)(nil),          // 3: forestall.v1.ForecastRisk
+	(*ForecastAccuracy)(nil),      // 4: forestall.v1.ForecastAccuracy
+	(*ForecastModel)(nil),         // 5: forestall.v1.ForecastModel
+	(*ForecastChart)(nil),         // 6: forestall.v1.ForecastChart
+	(*ForecastPlan)(nil),          // 7: forestall.v1.ForecastPlan
+	(*ForecastReport)(nil),        // 8: forestall.v1.ForecastReport
+	(*ForecastResults)(nil),       // 9: forestall.v1.ForecastResults
+	(*ForecastAdjustments)(nil),   // 10: forestall.v1.ForecastAdjustments
+	(*ForecastAdjustment)(nil),    // 11: forestall.v1.ForecastAdjustment
+	(*timestamppb.Timestamp)(nil), // 12: google.protobuf.Timestamp
 }
 var file_forestall_v1_forecast_proto_depIdxs = []int32{
 	2,  // 0: forestall.v1.ListForecastsResponse.forecasts:type_name -> forestall.v1.SeriesForecast
-	6,  // 1: forestall.v1.SeriesForecast.at:type_name -> google.protobuf.Timestamp
-	6,  // 2: forestall.v1.SeriesForecast.expected:type_name -> google.protobuf.Timestamp
-	6,  // 3: forestall.v1.SeriesForecast.earliest:type_name -> google.protobuf.Timestamp
-	6,  // 4: forestall.v1.SeriesForecast.latest:type_name -> google.protobuf.Timestamp
-	6,  // 5: forestall.v1.SeriesForecast.history_since:type_name -> google.protobuf.Timestamp
-	3,  // 6: forestall.v1.SeriesForecast.chart:type_name -> forestall.v1.ForecastChart
-	4,  // 7: forestall.v1.SeriesForecast.plan:type_name -> forestall.v1.ForecastPlan
-	6,  // 8: forestall.v1.ForecastChart.start:type_name -> google.protobuf.Timestamp
-	6,  // 9: forestall.v1.ForecastPlan.standby_at:type_name -> google.protobuf.Timestamp
-	6,  // 10: forestall.v1.ForecastPlan.move_at:type_name -> google.protobuf.Timestamp
-	2,  // 11: forestall.v1.ForecastReport.forecasts:type_name -> forestall.v1.SeriesForecast
-	0,  // 12: forestall.v1.Forecasts.ListForecasts:input_type -> forestall.v1.ListForecastsRequest
-	1,  // 13: forestall.v1.Forecasts.ListForecasts:output_type -> forestall.v1.ListForecastsResponse
-	13, // [13:14] is the sub-list for method output_type
-	12, // [12:13] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	5,  // 1: forestall.v1.ListForecastsResponse.models:type_name -> forestall.v1.ForecastModel
+	4,  // 2: forestall.v1.ListForecastsResponse.accuracy:type_name -> forestall.v1.ForecastAccuracy
+	12, // 3: forestall.v1.SeriesForecast.at:type_name -> google.protobuf.Timestamp
+	12, // 4: forestall.v1.SeriesForecast.expected:type_name -> google.protobuf.Timestamp
+	12, // 5: forestall.v1.SeriesForecast.earliest:type_name -> google.protobuf.Timestamp
+	12, // 6: forestall.v1.SeriesForecast.latest:type_name -> google.protobuf.Timestamp
+	12, // 7: forestall.v1.SeriesForecast.history_since:type_name -> google.protobuf.Timestamp
+	6,  // 8: forestall.v1.SeriesForecast.chart:type_name -> forestall.v1.ForecastChart
+	7,  // 9: forestall.v1.SeriesForecast.plan:type_name -> forestall.v1.ForecastPlan
+	3,  // 10: forestall.v1.SeriesForecast.risks:type_name -> forestall.v1.ForecastRisk
+	4,  // 11: forestall.v1.ForecastModel.accuracy:type_name -> forestall.v1.ForecastAccuracy
+	12, // 12: forestall.v1.ForecastChart.start:type_name -> google.protobuf.Timestamp
+	12, // 13: forestall.v1.ForecastPlan.standby_at:type_name -> google.protobuf.Timestamp
+	12, // 14: forestall.v1.ForecastPlan.move_at:type_name -> google.protobuf.Timestamp
+	2,  // 15: forestall.v1.ForecastReport.forecasts:type_name -> forestall.v1.SeriesForecast
+	9,  // 16: forestall.v1.ForecastReport.results:type_name -> forestall.v1.ForecastResults
+	4,  // 17: forestall.v1.ForecastResults.accuracy:type_name -> forestall.v1.ForecastAccuracy
+	11, // 18: forestall.v1.ForecastAdjustments.adjustments:type_name -> forestall.v1.ForecastAdjustment
+	0,  // 19: forestall.v1.Forecasts.ListForecasts:input_type -> forestall.v1.ListForecastsRequest
+	1,  // 20: forestall.v1.Forecasts.ListForecasts:output_type -> forestall.v1.ListForecastsResponse
+	20, // [20:21] is the sub-list for method output_type
+	19, // [19:20] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_forecast_proto_init() }
@@ -672,7 +1227,7 @@ func file_forestall_v1_forecast_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forestall_v1_forecast_proto_rawDesc), len(file_forestall_v1_forecast_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   6,
+			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -8442,17 +8442,18 @@ type ReportAck struct {
 	Incremental bool                   `protobuf:"varint,3,opt,name=incremental,proto3" json:"incremental,omitempty"` // the leader accepts Report.heartbeat and Report.route_summary
 	// If it is not 0, the leader accepts Report.cross_site_heartbeat. A new value means that the
 	// receiver's slots are empty.
-	CrossSiteStream uint64           `protobuf:"varint,4,opt,name=cross_site_stream,json=crossSiteStream,proto3" json:"cross_site_stream,omitempty"`
-	Receipt         []byte           `protobuf:"bytes,5,opt,name=receipt,proto3" json:"receipt,omitempty"`                                          // like Assignment.receipt; set if the state has changed since the last one
-	Scores          []*EndpointScore `protobuf:"bytes,40,rep,name=scores,proto3" json:"scores,omitempty"`                                           // scores above policy.clear, for the reported adaptive routes
-	Near            []*NearShares    `protobuf:"bytes,41,rep,name=near,proto3" json:"near,omitempty"`                                               // locality shares for the reported routes; other routes use plain weights
-	KeysVersion     uint64           `protobuf:"varint,220,opt,name=keys_version,json=keysVersion,proto3" json:"keys_version,omitempty"`            // If the agent has another version, it calls Security.SyncKeys.
-	Nodes           uint32           `protobuf:"varint,240,opt,name=nodes,proto3" json:"nodes,omitempty"`                                           // size of the cluster; agents of a larger one reconnect more slowly
-	HandOvers       []*HandOver      `protobuf:"bytes,320,rep,name=hand_overs,json=handOvers,proto3" json:"hand_overs,omitempty"`                   // while the host is shutting down, for each group with a resource on it
-	FailedEndpoints []string         `protobuf:"bytes,321,rep,name=failed_endpoints,json=failedEndpoints,proto3" json:"failed_endpoints,omitempty"` // of the reported routes; the router closes their connections
-	Diversions      []*Diversion     `protobuf:"bytes,590,rep,name=diversions,proto3" json:"diversions,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	CrossSiteStream     uint64               `protobuf:"varint,4,opt,name=cross_site_stream,json=crossSiteStream,proto3" json:"cross_site_stream,omitempty"`
+	Receipt             []byte               `protobuf:"bytes,5,opt,name=receipt,proto3" json:"receipt,omitempty"`                                          // like Assignment.receipt; set if the state has changed since the last one
+	Scores              []*EndpointScore     `protobuf:"bytes,40,rep,name=scores,proto3" json:"scores,omitempty"`                                           // scores above policy.clear, for the reported adaptive routes
+	Near                []*NearShares        `protobuf:"bytes,41,rep,name=near,proto3" json:"near,omitempty"`                                               // locality shares for the reported routes; other routes use plain weights
+	KeysVersion         uint64               `protobuf:"varint,220,opt,name=keys_version,json=keysVersion,proto3" json:"keys_version,omitempty"`            // If the agent has another version, it calls Security.SyncKeys.
+	Nodes               uint32               `protobuf:"varint,240,opt,name=nodes,proto3" json:"nodes,omitempty"`                                           // size of the cluster; agents of a larger one reconnect more slowly
+	HandOvers           []*HandOver          `protobuf:"bytes,320,rep,name=hand_overs,json=handOvers,proto3" json:"hand_overs,omitempty"`                   // while the host is shutting down, for each group with a resource on it
+	FailedEndpoints     []string             `protobuf:"bytes,321,rep,name=failed_endpoints,json=failedEndpoints,proto3" json:"failed_endpoints,omitempty"` // of the reported routes; the router closes their connections
+	Diversions          []*Diversion         `protobuf:"bytes,590,rep,name=diversions,proto3" json:"diversions,omitempty"`
+	ForecastAdjustments *ForecastAdjustments `protobuf:"bytes,330,opt,name=forecast_adjustments,json=forecastAdjustments,proto3" json:"forecast_adjustments,omitempty"` // in response to Report.forecasts
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *ReportAck) Reset() {
@@ -8565,6 +8566,13 @@ func (x *ReportAck) GetFailedEndpoints() []string {
 func (x *ReportAck) GetDiversions() []*Diversion {
 	if x != nil {
 		return x.Diversions
+	}
+	return nil
+}
+
+func (x *ReportAck) GetForecastAdjustments() *ForecastAdjustments {
+	if x != nil {
+		return x.ForecastAdjustments
 	}
 	return nil
 }
@@ -10316,7 +10324,7 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x02vm\x18\xb4\x01 \x01(\v2\x14.forestall.v1.VMTaskR\x02vm\x12\x17\n" +
 	"\x06signal\x18\xfa\x01 \x01(\tR\x06signal\x124\n" +
 	"\x06target\x18\xe8\x02 \x01(\v2\x1b.forestall.v1.RestoreTargetR\x06target\x12\x1c\n" +
-	"\tlog_query\x18\xa4\x03 \x01(\tR\blogQuery\"\xd5\x03\n" +
+	"\tlog_query\x18\xa4\x03 \x01(\tR\blogQuery\"\xac\x04\n" +
 	"\tReportAck\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12 \n" +
@@ -10332,7 +10340,8 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x10failed_endpoints\x18\xc1\x02 \x03(\tR\x0ffailedEndpoints\x128\n" +
 	"\n" +
 	"diversions\x18\xce\x04 \x03(\v2\x17.forestall.v1.DiversionR\n" +
-	"diversions\"\x83\x01\n" +
+	"diversions\x12U\n" +
+	"\x14forecast_adjustments\x18\xca\x02 \x01(\v2!.forestall.v1.ForecastAdjustmentsR\x13forecastAdjustments\"\x83\x01\n" +
 	"\tDiversion\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x12\n" +
@@ -10702,10 +10711,11 @@ var file_forestall_v1_forestall_proto_goTypes = []any{
 	(*Route)(nil),                       // 182: forestall.v1.Route
 	(*Synchrony)(nil),                   // 183: forestall.v1.Synchrony
 	(*VMTask)(nil),                      // 184: forestall.v1.VMTask
-	(*WatchdogRequest)(nil),             // 185: forestall.v1.WatchdogRequest
-	(*WatchdogResponse)(nil),            // 186: forestall.v1.WatchdogResponse
-	(*ReleaseWatchdogRequest)(nil),      // 187: forestall.v1.ReleaseWatchdogRequest
-	(*ReleaseWatchdogResponse)(nil),     // 188: forestall.v1.ReleaseWatchdogResponse
+	(*ForecastAdjustments)(nil),         // 185: forestall.v1.ForecastAdjustments
+	(*WatchdogRequest)(nil),             // 186: forestall.v1.WatchdogRequest
+	(*WatchdogResponse)(nil),            // 187: forestall.v1.WatchdogResponse
+	(*ReleaseWatchdogRequest)(nil),      // 188: forestall.v1.ReleaseWatchdogRequest
+	(*ReleaseWatchdogResponse)(nil),     // 189: forestall.v1.ReleaseWatchdogResponse
 }
 var file_forestall_v1_forestall_proto_depIdxs = []int32{
 	146, // 0: forestall.v1.GetReplicationResponse.observed:type_name -> forestall.v1.Observed
@@ -10833,138 +10843,139 @@ var file_forestall_v1_forestall_proto_depIdxs = []int32{
 	129, // 122: forestall.v1.ReportAck.near:type_name -> forestall.v1.NearShares
 	126, // 123: forestall.v1.ReportAck.hand_overs:type_name -> forestall.v1.HandOver
 	125, // 124: forestall.v1.ReportAck.diversions:type_name -> forestall.v1.Diversion
-	128, // 125: forestall.v1.ValidEpochs.epochs:type_name -> forestall.v1.ValidEpoch
-	147, // 126: forestall.v1.ValidEpoch.ttl:type_name -> google.protobuf.Duration
-	145, // 127: forestall.v1.NearShares.shares:type_name -> forestall.v1.NearShares.SharesEntry
-	185, // 128: forestall.v1.RenewRequest.watchdog:type_name -> forestall.v1.WatchdogRequest
-	147, // 129: forestall.v1.RenewResponse.ttl:type_name -> google.protobuf.Duration
-	120, // 130: forestall.v1.RenewResponse.members:type_name -> forestall.v1.Member
-	186, // 131: forestall.v1.RenewResponse.watchdog:type_name -> forestall.v1.WatchdogResponse
-	147, // 132: forestall.v1.PromiseRequest.ttl:type_name -> google.protobuf.Duration
-	147, // 133: forestall.v1.StandsResponse.left:type_name -> google.protobuf.Duration
-	9,   // 134: forestall.v1.ControlPlane.GetStatus:input_type -> forestall.v1.GetStatusRequest
-	12,  // 135: forestall.v1.ControlPlane.ListEnvironments:input_type -> forestall.v1.ListEnvironmentsRequest
-	14,  // 136: forestall.v1.ControlPlane.ApplyEnvironment:input_type -> forestall.v1.ApplyEnvironmentRequest
-	16,  // 137: forestall.v1.ControlPlane.DeleteEnvironment:input_type -> forestall.v1.DeleteEnvironmentRequest
-	18,  // 138: forestall.v1.ControlPlane.ListGroups:input_type -> forestall.v1.ListGroupsRequest
-	20,  // 139: forestall.v1.ControlPlane.GetGroup:input_type -> forestall.v1.GetGroupRequest
-	22,  // 140: forestall.v1.ControlPlane.ApplyGroup:input_type -> forestall.v1.ApplyGroupRequest
-	24,  // 141: forestall.v1.ControlPlane.DeleteGroup:input_type -> forestall.v1.DeleteGroupRequest
-	26,  // 142: forestall.v1.ControlPlane.StartOperation:input_type -> forestall.v1.StartOperationRequest
-	28,  // 143: forestall.v1.ControlPlane.ListOperations:input_type -> forestall.v1.ListOperationsRequest
-	30,  // 144: forestall.v1.ControlPlane.GetOperation:input_type -> forestall.v1.GetOperationRequest
-	32,  // 145: forestall.v1.ControlPlane.ApproveOperation:input_type -> forestall.v1.ApproveOperationRequest
-	34,  // 146: forestall.v1.ControlPlane.PauseOperation:input_type -> forestall.v1.PauseOperationRequest
-	36,  // 147: forestall.v1.ControlPlane.CancelOperation:input_type -> forestall.v1.CancelOperationRequest
-	38,  // 148: forestall.v1.ControlPlane.MarkOutcome:input_type -> forestall.v1.MarkOutcomeRequest
-	40,  // 149: forestall.v1.ControlPlane.ListModels:input_type -> forestall.v1.ListModelsRequest
-	42,  // 150: forestall.v1.ControlPlane.GetModel:input_type -> forestall.v1.GetModelRequest
-	44,  // 151: forestall.v1.ControlPlane.AddModel:input_type -> forestall.v1.AddModelRequest
-	46,  // 152: forestall.v1.ControlPlane.PromoteModel:input_type -> forestall.v1.PromoteModelRequest
-	48,  // 153: forestall.v1.ControlPlane.DemoteModel:input_type -> forestall.v1.DemoteModelRequest
-	50,  // 154: forestall.v1.ControlPlane.ListResources:input_type -> forestall.v1.ListResourcesRequest
-	52,  // 155: forestall.v1.ControlPlane.GetResource:input_type -> forestall.v1.GetResourceRequest
-	54,  // 156: forestall.v1.ControlPlane.ListNodes:input_type -> forestall.v1.ListNodesRequest
-	56,  // 157: forestall.v1.ControlPlane.GetNode:input_type -> forestall.v1.GetNodeRequest
-	58,  // 158: forestall.v1.ControlPlane.RemoveNode:input_type -> forestall.v1.RemoveNodeRequest
-	60,  // 159: forestall.v1.ControlPlane.PowerOnNode:input_type -> forestall.v1.PowerOnNodeRequest
-	62,  // 160: forestall.v1.ControlPlane.ListServers:input_type -> forestall.v1.ListServersRequest
-	64,  // 161: forestall.v1.ControlPlane.RemoveServer:input_type -> forestall.v1.RemoveServerRequest
-	66,  // 162: forestall.v1.ControlPlane.TransferLeadership:input_type -> forestall.v1.TransferLeadershipRequest
-	68,  // 163: forestall.v1.ControlPlane.RaiseFeatureVersion:input_type -> forestall.v1.RaiseFeatureVersionRequest
-	70,  // 164: forestall.v1.ControlPlane.Plan:input_type -> forestall.v1.PlanRequest
-	72,  // 165: forestall.v1.ControlPlane.Explain:input_type -> forestall.v1.ExplainRequest
-	74,  // 166: forestall.v1.ControlPlane.ListDecisions:input_type -> forestall.v1.ListDecisionsRequest
-	76,  // 167: forestall.v1.ControlPlane.ListHolds:input_type -> forestall.v1.ListHoldsRequest
-	78,  // 168: forestall.v1.ControlPlane.SetHold:input_type -> forestall.v1.SetHoldRequest
-	80,  // 169: forestall.v1.ControlPlane.LiftHold:input_type -> forestall.v1.LiftHoldRequest
-	82,  // 170: forestall.v1.ControlPlane.ClearStorm:input_type -> forestall.v1.ClearStormRequest
-	84,  // 171: forestall.v1.ControlPlane.CreateToken:input_type -> forestall.v1.CreateTokenRequest
-	86,  // 172: forestall.v1.ControlPlane.ListTokens:input_type -> forestall.v1.ListTokensRequest
-	88,  // 173: forestall.v1.ControlPlane.RevokeToken:input_type -> forestall.v1.RevokeTokenRequest
-	103, // 174: forestall.v1.ControlPlane.ListEvents:input_type -> forestall.v1.ListEventsRequest
-	90,  // 175: forestall.v1.ControlPlane.SaveSnapshot:input_type -> forestall.v1.SaveSnapshotRequest
-	92,  // 176: forestall.v1.ControlPlane.StageSnapshot:input_type -> forestall.v1.StageSnapshotRequest
-	94,  // 177: forestall.v1.ControlPlane.RestoreSnapshot:input_type -> forestall.v1.RestoreSnapshotRequest
-	98,  // 178: forestall.v1.ControlPlane.AcceptGroup:input_type -> forestall.v1.AcceptGroupRequest
-	101, // 179: forestall.v1.ControlPlane.WaiveNode:input_type -> forestall.v1.WaiveNodeRequest
-	105, // 180: forestall.v1.ControlPlane.Watch:input_type -> forestall.v1.WatchRequest
-	107, // 181: forestall.v1.Enrollment.Enroll:input_type -> forestall.v1.EnrollRequest
-	109, // 182: forestall.v1.AgentLink.Connect:input_type -> forestall.v1.ConnectRequest
-	132, // 183: forestall.v1.AgentLink.Renew:input_type -> forestall.v1.RenewRequest
-	1,   // 184: forestall.v1.AgentLink.FetchHistory:input_type -> forestall.v1.FetchHistoryRequest
-	134, // 185: forestall.v1.AgentPeer.Promise:input_type -> forestall.v1.PromiseRequest
-	136, // 186: forestall.v1.AgentPeer.Acquit:input_type -> forestall.v1.AcquitRequest
-	140, // 187: forestall.v1.AgentPeer.Stands:input_type -> forestall.v1.StandsRequest
-	138, // 188: forestall.v1.AgentPeer.BreakGlass:input_type -> forestall.v1.BreakGlassRequest
-	7,   // 189: forestall.v1.AgentPeer.GetReplication:input_type -> forestall.v1.GetReplicationRequest
-	187, // 190: forestall.v1.AgentPeer.ReleaseWatchdog:input_type -> forestall.v1.ReleaseWatchdogRequest
-	5,   // 191: forestall.v1.AgentPeer.GetMetrics:input_type -> forestall.v1.GetMetricsRequest
-	3,   // 192: forestall.v1.AgentPeer.GetGroupHistory:input_type -> forestall.v1.GetGroupHistoryRequest
-	10,  // 193: forestall.v1.ControlPlane.GetStatus:output_type -> forestall.v1.GetStatusResponse
-	13,  // 194: forestall.v1.ControlPlane.ListEnvironments:output_type -> forestall.v1.ListEnvironmentsResponse
-	15,  // 195: forestall.v1.ControlPlane.ApplyEnvironment:output_type -> forestall.v1.ApplyEnvironmentResponse
-	17,  // 196: forestall.v1.ControlPlane.DeleteEnvironment:output_type -> forestall.v1.DeleteEnvironmentResponse
-	19,  // 197: forestall.v1.ControlPlane.ListGroups:output_type -> forestall.v1.ListGroupsResponse
-	21,  // 198: forestall.v1.ControlPlane.GetGroup:output_type -> forestall.v1.GetGroupResponse
-	23,  // 199: forestall.v1.ControlPlane.ApplyGroup:output_type -> forestall.v1.ApplyGroupResponse
-	25,  // 200: forestall.v1.ControlPlane.DeleteGroup:output_type -> forestall.v1.DeleteGroupResponse
-	27,  // 201: forestall.v1.ControlPlane.StartOperation:output_type -> forestall.v1.StartOperationResponse
-	29,  // 202: forestall.v1.ControlPlane.ListOperations:output_type -> forestall.v1.ListOperationsResponse
-	31,  // 203: forestall.v1.ControlPlane.GetOperation:output_type -> forestall.v1.GetOperationResponse
-	33,  // 204: forestall.v1.ControlPlane.ApproveOperation:output_type -> forestall.v1.ApproveOperationResponse
-	35,  // 205: forestall.v1.ControlPlane.PauseOperation:output_type -> forestall.v1.PauseOperationResponse
-	37,  // 206: forestall.v1.ControlPlane.CancelOperation:output_type -> forestall.v1.CancelOperationResponse
-	39,  // 207: forestall.v1.ControlPlane.MarkOutcome:output_type -> forestall.v1.MarkOutcomeResponse
-	41,  // 208: forestall.v1.ControlPlane.ListModels:output_type -> forestall.v1.ListModelsResponse
-	43,  // 209: forestall.v1.ControlPlane.GetModel:output_type -> forestall.v1.GetModelResponse
-	45,  // 210: forestall.v1.ControlPlane.AddModel:output_type -> forestall.v1.AddModelResponse
-	47,  // 211: forestall.v1.ControlPlane.PromoteModel:output_type -> forestall.v1.PromoteModelResponse
-	49,  // 212: forestall.v1.ControlPlane.DemoteModel:output_type -> forestall.v1.DemoteModelResponse
-	51,  // 213: forestall.v1.ControlPlane.ListResources:output_type -> forestall.v1.ListResourcesResponse
-	53,  // 214: forestall.v1.ControlPlane.GetResource:output_type -> forestall.v1.GetResourceResponse
-	55,  // 215: forestall.v1.ControlPlane.ListNodes:output_type -> forestall.v1.ListNodesResponse
-	57,  // 216: forestall.v1.ControlPlane.GetNode:output_type -> forestall.v1.GetNodeResponse
-	59,  // 217: forestall.v1.ControlPlane.RemoveNode:output_type -> forestall.v1.RemoveNodeResponse
-	61,  // 218: forestall.v1.ControlPlane.PowerOnNode:output_type -> forestall.v1.PowerOnNodeResponse
-	63,  // 219: forestall.v1.ControlPlane.ListServers:output_type -> forestall.v1.ListServersResponse
-	65,  // 220: forestall.v1.ControlPlane.RemoveServer:output_type -> forestall.v1.RemoveServerResponse
-	67,  // 221: forestall.v1.ControlPlane.TransferLeadership:output_type -> forestall.v1.TransferLeadershipResponse
-	69,  // 222: forestall.v1.ControlPlane.RaiseFeatureVersion:output_type -> forestall.v1.RaiseFeatureVersionResponse
-	71,  // 223: forestall.v1.ControlPlane.Plan:output_type -> forestall.v1.PlanResponse
-	73,  // 224: forestall.v1.ControlPlane.Explain:output_type -> forestall.v1.ExplainResponse
-	75,  // 225: forestall.v1.ControlPlane.ListDecisions:output_type -> forestall.v1.ListDecisionsResponse
-	77,  // 226: forestall.v1.ControlPlane.ListHolds:output_type -> forestall.v1.ListHoldsResponse
-	79,  // 227: forestall.v1.ControlPlane.SetHold:output_type -> forestall.v1.SetHoldResponse
-	81,  // 228: forestall.v1.ControlPlane.LiftHold:output_type -> forestall.v1.LiftHoldResponse
-	83,  // 229: forestall.v1.ControlPlane.ClearStorm:output_type -> forestall.v1.ClearStormResponse
-	85,  // 230: forestall.v1.ControlPlane.CreateToken:output_type -> forestall.v1.CreateTokenResponse
-	87,  // 231: forestall.v1.ControlPlane.ListTokens:output_type -> forestall.v1.ListTokensResponse
-	89,  // 232: forestall.v1.ControlPlane.RevokeToken:output_type -> forestall.v1.RevokeTokenResponse
-	104, // 233: forestall.v1.ControlPlane.ListEvents:output_type -> forestall.v1.ListEventsResponse
-	91,  // 234: forestall.v1.ControlPlane.SaveSnapshot:output_type -> forestall.v1.SaveSnapshotResponse
-	93,  // 235: forestall.v1.ControlPlane.StageSnapshot:output_type -> forestall.v1.StageSnapshotResponse
-	95,  // 236: forestall.v1.ControlPlane.RestoreSnapshot:output_type -> forestall.v1.RestoreSnapshotResponse
-	99,  // 237: forestall.v1.ControlPlane.AcceptGroup:output_type -> forestall.v1.AcceptGroupResponse
-	102, // 238: forestall.v1.ControlPlane.WaiveNode:output_type -> forestall.v1.WaiveNodeResponse
-	106, // 239: forestall.v1.ControlPlane.Watch:output_type -> forestall.v1.WatchResponse
-	108, // 240: forestall.v1.Enrollment.Enroll:output_type -> forestall.v1.EnrollResponse
-	117, // 241: forestall.v1.AgentLink.Connect:output_type -> forestall.v1.ConnectResponse
-	133, // 242: forestall.v1.AgentLink.Renew:output_type -> forestall.v1.RenewResponse
-	2,   // 243: forestall.v1.AgentLink.FetchHistory:output_type -> forestall.v1.FetchHistoryResponse
-	135, // 244: forestall.v1.AgentPeer.Promise:output_type -> forestall.v1.PromiseResponse
-	137, // 245: forestall.v1.AgentPeer.Acquit:output_type -> forestall.v1.AcquitResponse
-	141, // 246: forestall.v1.AgentPeer.Stands:output_type -> forestall.v1.StandsResponse
-	139, // 247: forestall.v1.AgentPeer.BreakGlass:output_type -> forestall.v1.BreakGlassResponse
-	8,   // 248: forestall.v1.AgentPeer.GetReplication:output_type -> forestall.v1.GetReplicationResponse
-	188, // 249: forestall.v1.AgentPeer.ReleaseWatchdog:output_type -> forestall.v1.ReleaseWatchdogResponse
-	6,   // 250: forestall.v1.AgentPeer.GetMetrics:output_type -> forestall.v1.GetMetricsResponse
-	4,   // 251: forestall.v1.AgentPeer.GetGroupHistory:output_type -> forestall.v1.GetGroupHistoryResponse
-	193, // [193:252] is the sub-list for method output_type
-	134, // [134:193] is the sub-list for method input_type
-	134, // [134:134] is the sub-list for extension type_name
-	134, // [134:134] is the sub-list for extension extendee
-	0,   // [0:134] is the sub-list for field type_name
+	185, // 125: forestall.v1.ReportAck.forecast_adjustments:type_name -> forestall.v1.ForecastAdjustments
+	128, // 126: forestall.v1.ValidEpochs.epochs:type_name -> forestall.v1.ValidEpoch
+	147, // 127: forestall.v1.ValidEpoch.ttl:type_name -> google.protobuf.Duration
+	145, // 128: forestall.v1.NearShares.shares:type_name -> forestall.v1.NearShares.SharesEntry
+	186, // 129: forestall.v1.RenewRequest.watchdog:type_name -> forestall.v1.WatchdogRequest
+	147, // 130: forestall.v1.RenewResponse.ttl:type_name -> google.protobuf.Duration
+	120, // 131: forestall.v1.RenewResponse.members:type_name -> forestall.v1.Member
+	187, // 132: forestall.v1.RenewResponse.watchdog:type_name -> forestall.v1.WatchdogResponse
+	147, // 133: forestall.v1.PromiseRequest.ttl:type_name -> google.protobuf.Duration
+	147, // 134: forestall.v1.StandsResponse.left:type_name -> google.protobuf.Duration
+	9,   // 135: forestall.v1.ControlPlane.GetStatus:input_type -> forestall.v1.GetStatusRequest
+	12,  // 136: forestall.v1.ControlPlane.ListEnvironments:input_type -> forestall.v1.ListEnvironmentsRequest
+	14,  // 137: forestall.v1.ControlPlane.ApplyEnvironment:input_type -> forestall.v1.ApplyEnvironmentRequest
+	16,  // 138: forestall.v1.ControlPlane.DeleteEnvironment:input_type -> forestall.v1.DeleteEnvironmentRequest
+	18,  // 139: forestall.v1.ControlPlane.ListGroups:input_type -> forestall.v1.ListGroupsRequest
+	20,  // 140: forestall.v1.ControlPlane.GetGroup:input_type -> forestall.v1.GetGroupRequest
+	22,  // 141: forestall.v1.ControlPlane.ApplyGroup:input_type -> forestall.v1.ApplyGroupRequest
+	24,  // 142: forestall.v1.ControlPlane.DeleteGroup:input_type -> forestall.v1.DeleteGroupRequest
+	26,  // 143: forestall.v1.ControlPlane.StartOperation:input_type -> forestall.v1.StartOperationRequest
+	28,  // 144: forestall.v1.ControlPlane.ListOperations:input_type -> forestall.v1.ListOperationsRequest
+	30,  // 145: forestall.v1.ControlPlane.GetOperation:input_type -> forestall.v1.GetOperationRequest
+	32,  // 146: forestall.v1.ControlPlane.ApproveOperation:input_type -> forestall.v1.ApproveOperationRequest
+	34,  // 147: forestall.v1.ControlPlane.PauseOperation:input_type -> forestall.v1.PauseOperationRequest
+	36,  // 148: forestall.v1.ControlPlane.CancelOperation:input_type -> forestall.v1.CancelOperationRequest
+	38,  // 149: forestall.v1.ControlPlane.MarkOutcome:input_type -> forestall.v1.MarkOutcomeRequest
+	40,  // 150: forestall.v1.ControlPlane.ListModels:input_type -> forestall.v1.ListModelsRequest
+	42,  // 151: forestall.v1.ControlPlane.GetModel:input_type -> forestall.v1.GetModelRequest
+	44,  // 152: forestall.v1.ControlPlane.AddModel:input_type -> forestall.v1.AddModelRequest
+	46,  // 153: forestall.v1.ControlPlane.PromoteModel:input_type -> forestall.v1.PromoteModelRequest
+	48,  // 154: forestall.v1.ControlPlane.DemoteModel:input_type -> forestall.v1.DemoteModelRequest
+	50,  // 155: forestall.v1.ControlPlane.ListResources:input_type -> forestall.v1.ListResourcesRequest
+	52,  // 156: forestall.v1.ControlPlane.GetResource:input_type -> forestall.v1.GetResourceRequest
+	54,  // 157: forestall.v1.ControlPlane.ListNodes:input_type -> forestall.v1.ListNodesRequest
+	56,  // 158: forestall.v1.ControlPlane.GetNode:input_type -> forestall.v1.GetNodeRequest
+	58,  // 159: forestall.v1.ControlPlane.RemoveNode:input_type -> forestall.v1.RemoveNodeRequest
+	60,  // 160: forestall.v1.ControlPlane.PowerOnNode:input_type -> forestall.v1.PowerOnNodeRequest
+	62,  // 161: forestall.v1.ControlPlane.ListServers:input_type -> forestall.v1.ListServersRequest
+	64,  // 162: forestall.v1.ControlPlane.RemoveServer:input_type -> forestall.v1.RemoveServerRequest
+	66,  // 163: forestall.v1.ControlPlane.TransferLeadership:input_type -> forestall.v1.TransferLeadershipRequest
+	68,  // 164: forestall.v1.ControlPlane.RaiseFeatureVersion:input_type -> forestall.v1.RaiseFeatureVersionRequest
+	70,  // 165: forestall.v1.ControlPlane.Plan:input_type -> forestall.v1.PlanRequest
+	72,  // 166: forestall.v1.ControlPlane.Explain:input_type -> forestall.v1.ExplainRequest
+	74,  // 167: forestall.v1.ControlPlane.ListDecisions:input_type -> forestall.v1.ListDecisionsRequest
+	76,  // 168: forestall.v1.ControlPlane.ListHolds:input_type -> forestall.v1.ListHoldsRequest
+	78,  // 169: forestall.v1.ControlPlane.SetHold:input_type -> forestall.v1.SetHoldRequest
+	80,  // 170: forestall.v1.ControlPlane.LiftHold:input_type -> forestall.v1.LiftHoldRequest
+	82,  // 171: forestall.v1.ControlPlane.ClearStorm:input_type -> forestall.v1.ClearStormRequest
+	84,  // 172: forestall.v1.ControlPlane.CreateToken:input_type -> forestall.v1.CreateTokenRequest
+	86,  // 173: forestall.v1.ControlPlane.ListTokens:input_type -> forestall.v1.ListTokensRequest
+	88,  // 174: forestall.v1.ControlPlane.RevokeToken:input_type -> forestall.v1.RevokeTokenRequest
+	103, // 175: forestall.v1.ControlPlane.ListEvents:input_type -> forestall.v1.ListEventsRequest
+	90,  // 176: forestall.v1.ControlPlane.SaveSnapshot:input_type -> forestall.v1.SaveSnapshotRequest
+	92,  // 177: forestall.v1.ControlPlane.StageSnapshot:input_type -> forestall.v1.StageSnapshotRequest
+	94,  // 178: forestall.v1.ControlPlane.RestoreSnapshot:input_type -> forestall.v1.RestoreSnapshotRequest
+	98,  // 179: forestall.v1.ControlPlane.AcceptGroup:input_type -> forestall.v1.AcceptGroupRequest
+	101, // 180: forestall.v1.ControlPlane.WaiveNode:input_type -> forestall.v1.WaiveNodeRequest
+	105, // 181: forestall.v1.ControlPlane.Watch:input_type -> forestall.v1.WatchRequest
+	107, // 182: forestall.v1.Enrollment.Enroll:input_type -> forestall.v1.EnrollRequest
+	109, // 183: forestall.v1.AgentLink.Connect:input_type -> forestall.v1.ConnectRequest
+	132, // 184: forestall.v1.AgentLink.Renew:input_type -> forestall.v1.RenewRequest
+	1,   // 185: forestall.v1.AgentLink.FetchHistory:input_type -> forestall.v1.FetchHistoryRequest
+	134, // 186: forestall.v1.AgentPeer.Promise:input_type -> forestall.v1.PromiseRequest
+	136, // 187: forestall.v1.AgentPeer.Acquit:input_type -> forestall.v1.AcquitRequest
+	140, // 188: forestall.v1.AgentPeer.Stands:input_type -> forestall.v1.StandsRequest
+	138, // 189: forestall.v1.AgentPeer.BreakGlass:input_type -> forestall.v1.BreakGlassRequest
+	7,   // 190: forestall.v1.AgentPeer.GetReplication:input_type -> forestall.v1.GetReplicationRequest
+	188, // 191: forestall.v1.AgentPeer.ReleaseWatchdog:input_type -> forestall.v1.ReleaseWatchdogRequest
+	5,   // 192: forestall.v1.AgentPeer.GetMetrics:input_type -> forestall.v1.GetMetricsRequest
+	3,   // 193: forestall.v1.AgentPeer.GetGroupHistory:input_type -> forestall.v1.GetGroupHistoryRequest
+	10,  // 194: forestall.v1.ControlPlane.GetStatus:output_type -> forestall.v1.GetStatusResponse
+	13,  // 195: forestall.v1.ControlPlane.ListEnvironments:output_type -> forestall.v1.ListEnvironmentsResponse
+	15,  // 196: forestall.v1.ControlPlane.ApplyEnvironment:output_type -> forestall.v1.ApplyEnvironmentResponse
+	17,  // 197: forestall.v1.ControlPlane.DeleteEnvironment:output_type -> forestall.v1.DeleteEnvironmentResponse
+	19,  // 198: forestall.v1.ControlPlane.ListGroups:output_type -> forestall.v1.ListGroupsResponse
+	21,  // 199: forestall.v1.ControlPlane.GetGroup:output_type -> forestall.v1.GetGroupResponse
+	23,  // 200: forestall.v1.ControlPlane.ApplyGroup:output_type -> forestall.v1.ApplyGroupResponse
+	25,  // 201: forestall.v1.ControlPlane.DeleteGroup:output_type -> forestall.v1.DeleteGroupResponse
+	27,  // 202: forestall.v1.ControlPlane.StartOperation:output_type -> forestall.v1.StartOperationResponse
+	29,  // 203: forestall.v1.ControlPlane.ListOperations:output_type -> forestall.v1.ListOperationsResponse
+	31,  // 204: forestall.v1.ControlPlane.GetOperation:output_type -> forestall.v1.GetOperationResponse
+	33,  // 205: forestall.v1.ControlPlane.ApproveOperation:output_type -> forestall.v1.ApproveOperationResponse
+	35,  // 206: forestall.v1.ControlPlane.PauseOperation:output_type -> forestall.v1.PauseOperationResponse
+	37,  // 207: forestall.v1.ControlPlane.CancelOperation:output_type -> forestall.v1.CancelOperationResponse
+	39,  // 208: forestall.v1.ControlPlane.MarkOutcome:output_type -> forestall.v1.MarkOutcomeResponse
+	41,  // 209: forestall.v1.ControlPlane.ListModels:output_type -> forestall.v1.ListModelsResponse
+	43,  // 210: forestall.v1.ControlPlane.GetModel:output_type -> forestall.v1.GetModelResponse
+	45,  // 211: forestall.v1.ControlPlane.AddModel:output_type -> forestall.v1.AddModelResponse
+	47,  // 212: forestall.v1.ControlPlane.PromoteModel:output_type -> forestall.v1.PromoteModelResponse
+	49,  // 213: forestall.v1.ControlPlane.DemoteModel:output_type -> forestall.v1.DemoteModelResponse
+	51,  // 214: forestall.v1.ControlPlane.ListResources:output_type -> forestall.v1.ListResourcesResponse
+	53,  // 215: forestall.v1.ControlPlane.GetResource:output_type -> forestall.v1.GetResourceResponse
+	55,  // 216: forestall.v1.ControlPlane.ListNodes:output_type -> forestall.v1.ListNodesResponse
+	57,  // 217: forestall.v1.ControlPlane.GetNode:output_type -> forestall.v1.GetNodeResponse
+	59,  // 218: forestall.v1.ControlPlane.RemoveNode:output_type -> forestall.v1.RemoveNodeResponse
+	61,  // 219: forestall.v1.ControlPlane.PowerOnNode:output_type -> forestall.v1.PowerOnNodeResponse
+	63,  // 220: forestall.v1.ControlPlane.ListServers:output_type -> forestall.v1.ListServersResponse
+	65,  // 221: forestall.v1.ControlPlane.RemoveServer:output_type -> forestall.v1.RemoveServerResponse
+	67,  // 222: forestall.v1.ControlPlane.TransferLeadership:output_type -> forestall.v1.TransferLeadershipResponse
+	69,  // 223: forestall.v1.ControlPlane.RaiseFeatureVersion:output_type -> forestall.v1.RaiseFeatureVersionResponse
+	71,  // 224: forestall.v1.ControlPlane.Plan:output_type -> forestall.v1.PlanResponse
+	73,  // 225: forestall.v1.ControlPlane.Explain:output_type -> forestall.v1.ExplainResponse
+	75,  // 226: forestall.v1.ControlPlane.ListDecisions:output_type -> forestall.v1.ListDecisionsResponse
+	77,  // 227: forestall.v1.ControlPlane.ListHolds:output_type -> forestall.v1.ListHoldsResponse
+	79,  // 228: forestall.v1.ControlPlane.SetHold:output_type -> forestall.v1.SetHoldResponse
+	81,  // 229: forestall.v1.ControlPlane.LiftHold:output_type -> forestall.v1.LiftHoldResponse
+	83,  // 230: forestall.v1.ControlPlane.ClearStorm:output_type -> forestall.v1.ClearStormResponse
+	85,  // 231: forestall.v1.ControlPlane.CreateToken:output_type -> forestall.v1.CreateTokenResponse
+	87,  // 232: forestall.v1.ControlPlane.ListTokens:output_type -> forestall.v1.ListTokensResponse
+	89,  // 233: forestall.v1.ControlPlane.RevokeToken:output_type -> forestall.v1.RevokeTokenResponse
+	104, // 234: forestall.v1.ControlPlane.ListEvents:output_type -> forestall.v1.ListEventsResponse
+	91,  // 235: forestall.v1.ControlPlane.SaveSnapshot:output_type -> forestall.v1.SaveSnapshotResponse
+	93,  // 236: forestall.v1.ControlPlane.StageSnapshot:output_type -> forestall.v1.StageSnapshotResponse
+	95,  // 237: forestall.v1.ControlPlane.RestoreSnapshot:output_type -> forestall.v1.RestoreSnapshotResponse
+	99,  // 238: forestall.v1.ControlPlane.AcceptGroup:output_type -> forestall.v1.AcceptGroupResponse
+	102, // 239: forestall.v1.ControlPlane.WaiveNode:output_type -> forestall.v1.WaiveNodeResponse
+	106, // 240: forestall.v1.ControlPlane.Watch:output_type -> forestall.v1.WatchResponse
+	108, // 241: forestall.v1.Enrollment.Enroll:output_type -> forestall.v1.EnrollResponse
+	117, // 242: forestall.v1.AgentLink.Connect:output_type -> forestall.v1.ConnectResponse
+	133, // 243: forestall.v1.AgentLink.Renew:output_type -> forestall.v1.RenewResponse
+	2,   // 244: forestall.v1.AgentLink.FetchHistory:output_type -> forestall.v1.FetchHistoryResponse
+	135, // 245: forestall.v1.AgentPeer.Promise:output_type -> forestall.v1.PromiseResponse
+	137, // 246: forestall.v1.AgentPeer.Acquit:output_type -> forestall.v1.AcquitResponse
+	141, // 247: forestall.v1.AgentPeer.Stands:output_type -> forestall.v1.StandsResponse
+	139, // 248: forestall.v1.AgentPeer.BreakGlass:output_type -> forestall.v1.BreakGlassResponse
+	8,   // 249: forestall.v1.AgentPeer.GetReplication:output_type -> forestall.v1.GetReplicationResponse
+	189, // 250: forestall.v1.AgentPeer.ReleaseWatchdog:output_type -> forestall.v1.ReleaseWatchdogResponse
+	6,   // 251: forestall.v1.AgentPeer.GetMetrics:output_type -> forestall.v1.GetMetricsResponse
+	4,   // 252: forestall.v1.AgentPeer.GetGroupHistory:output_type -> forestall.v1.GetGroupHistoryResponse
+	194, // [194:253] is the sub-list for method output_type
+	135, // [135:194] is the sub-list for method input_type
+	135, // [135:135] is the sub-list for extension type_name
+	135, // [135:135] is the sub-list for extension extendee
+	0,   // [0:135] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_forestall_proto_init() }

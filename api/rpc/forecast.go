@@ -16,6 +16,12 @@ type ForecastBackend interface {
 	Forecasts(r *forestallpb.ListForecastsRequest, visible func(State, forestall.GroupID) bool) ([]*forestallpb.SeriesForecast, bool)
 }
 
+// ForecastModelBackend is an optional part of a ForecastBackend.
+type ForecastModelBackend interface {
+	// ForecastModels returns the models behind the result of Forecasts, and the sum of their accuracy.
+	ForecastModels(r *forestallpb.ListForecastsRequest, visible func(State, forestall.GroupID) bool) ([]*forestallpb.ForecastModel, *forestallpb.ForecastAccuracy)
+}
+
 type forecastService struct {
 	forestallpb.UnimplementedForecastsServer
 	plane   *controlPlane
@@ -30,11 +36,16 @@ func (s forecastService) ListForecasts(ctx context.Context, r *forestallpb.ListF
 	if _, err := s.plane.read(ctx, ""); err != nil { // only a confirmed leader has current reports
 		return nil, err
 	}
-	all, known := s.backend.Forecasts(r, s.visibleTo(CallerOf(ctx)))
+	visible := s.visibleTo(CallerOf(ctx))
+	all, known := s.backend.Forecasts(r, visible)
 	if !known {
 		return nil, unknown("group", r.GetGroup())
 	}
-	return &forestallpb.ListForecastsResponse{Forecasts: all[min(offset, len(all)):min(offset+size, len(all))], Total: int32(len(all))}, nil
+	page := &forestallpb.ListForecastsResponse{Forecasts: all[min(offset, len(all)):min(offset+size, len(all))], Total: int32(len(all))}
+	if b, ok := s.backend.(ForecastModelBackend); ok && offset == 0 {
+		page.Models, page.Accuracy = b.ForecastModels(r, visible)
+	}
+	return page, nil
 }
 
 // visibleTo returns a function that reports whether caller c may read a group, or nil if c may

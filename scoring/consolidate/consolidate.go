@@ -154,7 +154,7 @@ func Consolidate(in Input) Report {
 		}
 		if IsOutlook(&e) {
 			f := *e.ToLimit
-			f.Probability = in.Deadlines.probability(&f, in.Horizon)
+			f.Probability = in.Deadlines.Probability(&f, in.Horizon)
 			e.Value, e.ToLimit = f.Probability, &f
 		}
 		p := part{family: family, cause: cmp.Or(e.Cause, forestall.CauseHost), e: e}
@@ -370,6 +370,13 @@ func strongest(parts []part) []part {
 	for _, p := range parts {
 		if seen[p.family] {
 			continue
+		}
+		if IsOutlook(&p.e) { // two forecasts that each call for a standby must not add up to a move
+			key := detect.OutlookSuffix + string(p.cause)
+			if seen[key] {
+				continue
+			}
+			seen[key] = true
 		}
 		if class, _ := classify(p.e.Signal); class == levels && p.family != "learned" && !p.e.Hard {
 			if counted++; counted > maxLevels {

@@ -20,7 +20,7 @@ type Deadlines struct {
 	Degraded bool
 }
 
-// keepFor is how long before it is due an existing standby is still kept. Otherwise irregular
+// keepFor is how far ahead a possible failure keeps an existing standby. Otherwise irregular
 // growth would release the standby, and copy the database again, after each pause.
 const keepFor = 24 * time.Hour
 
@@ -29,35 +29,52 @@ func IsOutlook(e *forestall.Evidence) bool {
 	return e.ToLimit != nil && strings.HasSuffix(e.Signal, detect.OutlookSuffix)
 }
 
-// probability returns the contribution of a long-term forecast to the score. It rises to
-// d.Prepare when the earliest predicted failure is d.Standby away, and to the forecast's
-// confidence when it is d.Move away.
-func (d Deadlines) probability(f *forestall.Forecast, horizon time.Duration) float64 {
+// Probability returns the contribution of a long-term forecast to the score. An action becomes due
+// when the Onset is as far away as its deadline. The result is then the urgency, up to d.Prepare for a standby.
+func (d Deadlines) Probability(f *forestall.Forecast, horizon time.Duration) float64 {
 	if d.Move == 0 {
-		return f.Probability * within(f, horizon)
+		return within(f, horizon)
 	}
 	// Raise the probability gradually, so that a fluctuating forecast does not release the
 	// standby again.
 	due := func(lead time.Duration) float64 {
 		ramp := max(lead, (f.Median-f.Lower).D()) / 2
-		return max(0, min(1, 1-float64(f.Lower.D()-lead)/float64(ramp)))
+		return urgency(f, 2*lead) * max(0, min(1, 1-float64(Onset(f.Lower.D(), f.Median.D())-lead)/float64(ramp)))
 	}
-	p := max(f.Probability*due(d.Move), min(f.Probability, d.Prepare)*due(max(d.Standby, d.Move)))
+	p := max(due(d.Move), min(d.Prepare, due(max(d.Standby, d.Move))))
 	if d.Degraded && f.Lower.D() <= d.Standby+keepFor {
-		return max(p, min(f.Probability, d.Keep))
+		return max(p, min(within(f, d.Standby+2*keepFor), d.Keep))
 	}
 	return p
 }
 
-// within returns the probability that the limit is reached within horizon, from a split normal
-// distribution with the quantiles of f.
+// urgency returns the probability of a failure within half a day after lead, or within two days if that
+// is almost certain. A disk that grows in rare steps may fill at any moment, and will within weeks, but
+// that is a reason for an alert and not for a move.
+func urgency(f *forestall.Forecast, lead time.Duration) float64 {
+	const unsure, sure = 0.65, 0.85
+	later := within(f, lead+48*time.Hour)
+	return max(within(f, lead+12*time.Hour), later*min(1, (later-unsure)/(sure-unsure)))
+}
+
+// Onset returns the time from which deadlines are counted back, given the start of a forecast's interval
+// and its median. One failure in ten precedes the interval, which is too many to wait for. If usage grows
+// in lumps, the next one may come at any moment, so waiting would not even bring the interval closer.
+func Onset(lower, median time.Duration) time.Duration {
+	return max(0, lower-min(90*time.Minute, median-lower))
+}
+
+// within returns the probability that the limit is reached within horizon. The time's logarithm has a
+// split normal distribution with the quantiles of f.
 func within(f *forestall.Forecast, horizon time.Duration) float64 {
 	const z90 = 1.2816
-	ahead, width := horizon-f.Median.D(), f.Median-f.Lower
+	logOf := func(d time.Duration) float64 { return math.Log(max(1, d.Seconds())) }
+	median := logOf(f.Median.D())
+	ahead, width := logOf(horizon)-median, median-logOf(f.Lower.D())
 	if ahead > 0 {
-		width = f.Upper - f.Median
+		width = logOf(f.Upper.D()) - median
 	}
-	return math.Erfc(-z90*ahead.Seconds()/max(1, width.D().Seconds())/math.Sqrt2) / 2
+	return f.Probability * math.Erfc(-z90*ahead/max(1e-3, width)/math.Sqrt2) / 2
 }
 
 // extendHorizon makes the horizon of a score cover the long-term forecast on which it mainly rests.

@@ -46,3 +46,29 @@ func TestLongTermForecastRaisesTheScoreAtEachDeadline(t *testing.T) {
 		}
 	}
 }
+
+func TestWideForecastCausesAMoveOnlyIfTheFailureIsNear(t *testing.T) {
+	d := Deadlines{Standby: 40 * time.Minute, Move: 30 * time.Minute, Prepare: 0.6}
+	hours := func(h float64) forestall.Duration { return forestall.Duration(h * float64(time.Hour)) }
+	for name, c := range map[string]struct{ lower, median, upper, least, most float64 }{
+		"rare steps":      {1, 60, 250, 0, 0.39},
+		"hourly lumps":    {1.7, 3.5, 8, 0.8, 1},
+		"irregular peaks": {0, 15, 40, 0.8, 1},
+	} {
+		f := forestall.Forecast{Lower: hours(c.lower), Median: hours(c.median), Upper: hours(c.upper), Probability: 0.95}
+		if p := d.Probability(&f, 0); p < c.least || p > c.most {
+			t.Errorf("%s: %.2f, want %.2f to %.2f", name, p, c.least, c.most)
+		}
+	}
+}
+
+func TestTwoForecastsThatCallForAStandbyCauseNoMove(t *testing.T) {
+	in := Input{Now: time.Unix(1e9, 0), Horizon: 10 * time.Minute, Deadlines: Deadlines{Standby: 3 * time.Hour, Move: 30 * time.Minute, Prepare: 0.6}}
+	f := forestall.Forecast{Lower: forestall.Duration(150 * time.Minute), Median: forestall.Duration(3 * time.Hour), Upper: forestall.Duration(4 * time.Hour), Probability: 0.9}
+	for _, series := range []string{"disk.used", "memory.used"} {
+		in.Evidence = append(in.Evidence, forestall.Evidence{Signal: series + ".outlook.forecast", ToLimit: &f, At: in.Now, TTL: forestall.Duration(time.Second)})
+	}
+	if got := Score(in).Percent; math.Abs(got-60) > 1 {
+		t.Errorf("score %.0f, want 60", got)
+	}
+}

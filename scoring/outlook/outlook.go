@@ -1,40 +1,51 @@
-// Package outlook forecasts from a series' history when it will reach its limit, hours to months
-// ahead. Package scoring/forecast covers the next minutes.
+// Package outlook forecasts from a series' history whether and when it will reach its limit, hours
+// to months ahead. Package scoring/forecast covers the next minutes.
 //
-// A forecast has three parts. A trend is steady growth of the lows or highs of equal blocks of
-// time. A cycle is the shape that repeats each day or week. Earlier rises that receded by
-// themselves lower the confidence in a similar one.
+// A trained model predicts the distribution of the series' largest rise within a horizon. The risk
+// is the probability that this rise exceeds the free space, and the dates follow from how the
+// risk grows with the horizon. Forecasts are later compared with what happened (Record), and these
+// outcomes adapt the model to a workload (Refit).
 package outlook
 
 import (
-	"math"
-	"slices"
-	"sync"
-
 	"github.com/forestall/forestall/internal/series/history"
+	"github.com/forestall/forestall/scoring/outlook/internal/patterns"
 )
 
 const (
-	// farthest is how far ahead a forecast can reach, in seconds.
-	farthest = 365 * history.Day
-	// leastConfidence is the confidence below which a forecast is dropped.
+	// leastConfidence is the confidence below which a forecast has no dates.
 	leastConfidence = 0.25
 	// Likely is the confidence from which a forecast is worth an operator's attention.
 	Likely = 0.4
-	// peakConfidence is the confidence of a forecast that a recurring usage peak will exceed the
-	// limit although there is no growth trend. It is below 1 because a peak does not always rise
-	// by the same amount from a higher starting level.
-	peakConfidence = 0.7
+	// ShortestHistory is the length of history that a forecast needs, in seconds.
+	ShortestHistory = 30 * history.Minute
+	// noise is the smallest change that counts, as a share of the limit.
+	noise = 0.002
+	// updateEvery is the longest time for which a forecast is reused.
+	updateEvery = 15 * history.Minute
 )
 
-// Forecast tells when a series will reach its limit. Times are Unix seconds.
+// RiskHorizons lists the horizons of Forecast.Risks, in seconds.
+var RiskHorizons = [...]int64{history.Day, 3 * history.Day, 2 * history.Week}
+
+// Forecast tells whether and when a series will reach its limit. Times are Unix seconds.
 type Forecast struct {
-	// Earliest and Latest bound the central 80 % interval, given that the growth continues.
-	Earliest, Expected, Latest int64
-	// Confidence is the probability that the growth is real and continues until the limit.
+	// Risks has the probability of reaching the limit within each of RiskHorizons. It is 0 for
+	// those beyond Horizon.
+	Risks [len(RiskHorizons)]float64
+	// Horizon is how far ahead the forecast looks, in seconds. It is 0 if the history is too short.
+	Horizon int64
+	// Confidence is the probability of reaching the limit within Horizon. If that is unlikely, it
+	// is 0, as are the fields below.
 	Confidence float64
-	Slope      float64 // per second
-	Lasted     int64   // duration of the growth so far, in seconds
+	// Earliest and Latest bound the central 80 % interval, given that the limit is reached within Horizon.
+	Earliest, Expected, Latest int64
+
+	// Slope is the mean growth per second, and Lasted its duration so far. Both are 0 without growth.
+	Slope  float64
+	Lasted int64
+	// Step is the largest step, if a few steps make up most of the growth.
+	Step float64
 	// Period is history.Day or history.Week if a recurring peak reaches the limit, and otherwise 0.
 	Period int64
 }
@@ -42,131 +53,83 @@ type Forecast struct {
 // Tracker keeps the forecast of one series up to date. It is not safe for concurrent use.
 type Tracker struct {
 	History *history.Series
+	Kind    Kind
+	Model   *Model // nil selects the shipped one
+	// Adjustment adapts the model to the series' workload.
+	Adjustment Adjustment
+	// Record compares the forecasts with what happened. It is nil before the first forecast.
+	Record *Record
 
-	forecast     Forecast
-	confirmed    confirmed
-	at           int64   // of the latest update
-	value, limit float64 // at that time
-	rises        rises
-	risesAt      int64
+	forecast   Forecast
+	made       moment
+	lowest     float64 // of the hour before made
+	confirmed  confirmed
+	unlikelyAt int64 // see debounce
+	rises      patterns.Rises
+	risesAt    int64
 }
 
 // Forecast returns the forecast for the series' current value, which must be in the history. It
-// returns false if the limit is not in sight. Most calls return the result of an earlier one.
+// returns false if the forecast has no dates. Most calls return the result of an earlier one.
 func (t *Tracker) Forecast(now int64, value, limit float64) (Forecast, bool) {
-	every, dated := 10*history.Minute, t.forecast.Confidence > 0
-	if dated && t.forecast.Earliest < now+6*history.Hour {
-		every = history.Minute
-	}
-	// A clean-up or a larger volume must end the prediction at once.
-	if now < t.at || now >= t.at+every || dated && relieves(t.value, t.limit, value, limit) {
-		t.at, t.value, t.limit = now, value, limit
-		v := view{history: t.History, now: now, value: value, limit: limit}
-		t.forecast = t.confirmed.bridge(t.compute(v), v)
+	if m := (moment{now, value, limit}); t.outdated(m) {
+		if t.made.relieved(m) && value < t.lowest-noise*limit && now-t.made.at < vagueFor { // a clean-up, and not the end of a spike
+			t.unlikelyAt = now
+		}
+		t.made, t.lowest = m, float64(t.History.RangeSince(now-vagueFor).Low)
+		t.update(now, value, limit)
 	}
 	return t.forecast, t.forecast.Confidence > 0
 }
 
+func (t *Tracker) update(now int64, value, limit float64) {
+	if !(limit > 0) || t.History.Newest() == 0 || now-t.History.Start() < ShortestHistory {
+		t.forecast = Forecast{}
+		return
+	}
+	p := t.predictor(now, value, limit)
+	t.forecast = t.debounce(t.confirmed.bridge(p.forecast(limit), t.made, t.History), now)
+	if t.Record == nil {
+		t.Record = new(Record)
+	}
+	t.Record.update(t.History, p, limit, t.forecast)
+}
+
+func (t *Tracker) predictor(now int64, value, limit float64) *predictor {
+	model := t.Model
+	if model == nil {
+		model = Shipped()
+	}
+	return &predictor{
+		Summary: patterns.Summarize(t.History, now, value, limit), network: model.network(t.Kind), adjustment: t.Adjustment,
+		now: now, value: value, reach: reach(now - t.History.Start()),
+	}
+}
+
+// outdated reports whether the forecast must be computed again. Far from the limit, that is rare.
+func (t *Tracker) outdated(now moment) bool {
+	f, age, every := &t.forecast, now.at-t.made.at, updateEvery
+	switch {
+	case age < 0, f.Confidence > 0 && t.made.relieved(now):
+		return true
+	case f.Horizon == 0, now.value-t.made.value+t.made.limit-now.limit > t.made.largeChange():
+		every = history.Minute
+	case f.Confidence > 0:
+		every = max(history.Minute, min(updateEvery, (f.Earliest-now.at)/20))
+	}
+	return age >= every
+}
+
 // Invalidate makes the next calls use the whole history again, as is needed after a backfill.
-func (t *Tracker) Invalidate() { *t = Tracker{History: t.History} }
+func (t *Tracker) Invalidate() {
+	t.made, t.confirmed, t.unlikelyAt, t.risesAt = moment{}, confirmed{}, 0, 0
+}
 
 // Doubt returns the probability that a rise to value within the last two hours is harmless, judging
-// by earlier ones.
+// by earlier ones. It discounts forecasts of the next minutes, which the model does not resolve.
 func (t *Tracker) Doubt(now int64, value, limit float64) float64 {
-	v := view{history: t.History, now: now, value: value, limit: limit}
-	return t.earlierRises(now, limit, history.Minute).doubt(v, v.lowest(2*history.Hour), 0)
-}
-
-// earlierRises returns the series' past peaks. The result is cached for up to age seconds.
-func (t *Tracker) earlierRises(now int64, limit float64, age int64) rises {
-	if now < t.risesAt || now >= t.risesAt+age {
-		t.rises, t.risesAt = findRises(t.History, limit), now
+	if now < t.risesAt || now >= t.risesAt+history.Minute {
+		t.rises, t.risesAt = patterns.FindRises(t.History, limit), now
 	}
-	return t.rises
-}
-
-func (t *Tracker) compute(v view) Forecast {
-	now, limit := v.now, v.limit
-	if !(limit > 0) {
-		return Forecast{}
-	}
-	cleanUps := sync.OnceValue(v.cleanUps)
-	v.findCycles()
-	var all []Forecast
-	for _, tr := range v.trends() {
-		f, ok := v.follow(tr)
-		if !ok {
-			continue
-		}
-		f.Confidence = tr.reality * persistence(tr.lasted(), float64(f.Expected-now)) * v.outlastsRestarts(f)
-		if f.Confidence >= leastConfidence && !tr.adjusted {
-			f.Confidence *= 1 - t.earlierRises(now, limit, f.Lasted/8).asSteepAs(tr.slope).doubt(v, float64(tr.blocks[0].Low), f.Lasted/3)
-		}
-		if f.Confidence >= leastConfidence {
-			f.Confidence *= 1 - v.ceilingDoubt(cleanUps(), tr.slope)
-		}
-		if f.Confidence >= leastConfidence && !v.stalled(tr) {
-			all = append(all, f)
-		}
-	}
-	for _, c := range v.cycles {
-		// Add a margin to the limit: if usage varies between periods, a higher current level is
-		// weak evidence that the next peak will be higher.
-		if f, ok := v.passage(trend{}, c.peaks(v, 0), limit+2*c.wander); ok && f.Period != 0 {
-			f.Confidence = peakConfidence
-			all = append(all, f)
-		}
-	}
-	return choose(all, now)
-}
-
-// persistence returns the probability that growth that has continued for lasted seconds
-// continues for another left seconds. It is a Pareto survival function, whose tail is heavier
-// for growth that has lasted for hours.
-func persistence(lasted, left float64) float64 {
-	shape := 0.5 + 0.5*math.Min(1, float64(history.Hour)/lasted)
-	return math.Pow(lasted/(lasted+left), shape)
-}
-
-// choose finds the earliest forecast, preferring those with a confidence of at least Likely.
-// It returns the most confident forecast that predicts about the same time.
-func choose(all []Forecast, now int64) Forecast {
-	if likely := slices.DeleteFunc(slices.Clone(all), func(f Forecast) bool { return f.Confidence < Likely }); len(likely) > 0 {
-		all = likely
-	}
-	var first Forecast
-	for _, f := range all {
-		if first.Confidence == 0 || f.Expected < first.Expected {
-			first = f
-		}
-	}
-	best := first
-	for _, f := range all {
-		if f.Confidence > best.Confidence && f.Earliest-now <= (first.Expected-now)*5/4 {
-			best = f
-		}
-	}
-	return best
-}
-
-// view is the input of one forecast: a series' history, and its current value and limit.
-type view struct {
-	history      *history.Series
-	now          int64
-	value, limit float64
-	cycles       []cycle
-}
-
-// lowest returns the series' lowest value within the given number of seconds before now.
-func (v view) lowest(seconds int64) float64 {
-	low := v.value
-	for b := range v.history.Since(v.now - seconds) {
-		low = min(low, float64(b.Low))
-	}
-	return low
-}
-
-func median(values []float64) float64 {
-	slices.Sort(values)
-	return values[(len(values)-1)/2]
+	return t.rises.Doubt(t.History, now, value, limit)
 }

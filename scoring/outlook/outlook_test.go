@@ -170,8 +170,8 @@ func TestEarlierHarmlessPeaksLowerForecastConfidence(t *testing.T) {
 		want     float64
 	}{
 		"first night":             {dump, 2.12, false, 0},
-		"second night":            {dump, 26.12, false, doubtAfterOne},
-		"third night":             {dump, 50.12, false, doubtAfterTwo},
+		"second night":            {dump, 26.12, false, 0.4},
+		"third night":             {dump, 50.12, false, 0.9},
 		"ended by restarts":       {dump, 50.12, true, 0},
 		"at another time of day":  {dump.plus(growth(0, 86, 200)), 86.12, false, 0},
 		"no longer fits":          {dump.plus(func(h float64) float64 { return 18 * min(1, max(0, h-60)) }), 74.06, false, 0},
@@ -239,5 +239,51 @@ func TestForecastReportsDailyOrWeeklyPeriodOfPeak(t *testing.T) {
 		if len(named) != 1 || named[period] == 0 {
 			t.Errorf("a job every %.0f hours got these periods: %v", every, named)
 		}
+	}
+}
+
+func TestRiskOfADiskThatGrowsInStepsFollowsItsFreeSpace(t *testing.T) {
+	// Five steps of 1 to 6 % in ten days are no significant trend.
+	s := shape(func(h float64) (v float64) {
+		for at, size := range map[float64]float64{30: 6, 41: 1, 118: 4, 170: 2, 216: 5} {
+			v += size * max(0, min(1, 2*(h-at)))
+		}
+		return 60 + v
+	})
+	play(s, 300, 240, func(tr *Tracker, now int64, v float64) {
+		if hour(now+300) < 240 {
+			return
+		}
+		for free, want := range map[float64][2]float64{1: {0.4, 1}, 40: {0, 0.1}} {
+			tr.Invalidate()
+			if f, _ := tr.Forecast(now, v, v+free); f.Risks[1] < want[0] || f.Risks[1] > want[1] || f.Risks[0] > f.Risks[1] || f.Risks[1] > f.Risks[2] {
+				t.Errorf("with %g free, the risks are %.2f", free, f.Risks)
+			}
+		}
+	})
+}
+
+func TestEveryClimbOfACrashLoopIsForecast(t *testing.T) {
+	const lifetime = 1.1 // the last sample before each crash is at 98.9 %
+	play(constant(30).plus(rotation(lifetime, 70)), 60, 12, func(tr *Tracker, now int64, v float64) {
+		f, _ := tr.Forecast(now, v, limit)
+		if doubt := tr.Doubt(now, v, limit); v > 95 && (f.Confidence < 0.8 || f.Expected > now+15*history.Minute || doubt > 0) {
+			t.Errorf("hour %.1f at %.0f %%: confidence %.2f, %d s left, doubt %.2f", hour(now), v, f.Confidence, f.Expected-now, doubt)
+		}
+	})
+}
+
+func BenchmarkForecast(b *testing.B) {
+	var tr *Tracker
+	var now int64
+	var value float64
+	play(growth(40, 0, 0.02).plus(daily(5)), 60, 92*24, func(t *Tracker, at int64, v float64) { tr, now, value = t, at, v })
+	for name, size := range map[string]float64{"far from the limit": 10 * limit, "with dates": limit} {
+		b.Run(name, func(b *testing.B) {
+			for b.Loop() {
+				tr.Invalidate()
+				tr.Forecast(now, value, size)
+			}
+		})
 	}
 }

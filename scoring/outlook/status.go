@@ -17,7 +17,7 @@ const (
 // A shorter history counts from two minutes on.
 func (t *Tracker) Full(now int64, value, limit float64) bool {
 	stayed := func(share float64, seconds int64) bool {
-		return value >= share*limit && view{history: t.History, now: now, value: value}.lowest(seconds) >= share*limit
+		return value >= share*limit && float64(t.History.RangeSince(now-seconds).Low) >= share*limit
 	}
 	return limit > 0 && now-t.History.Start() > 2*history.Minute && (stayed(0.95, 15*history.Minute) || stayed(0.99, history.Minute))
 }
@@ -25,13 +25,24 @@ func (t *Tracker) Full(now int64, value, limit float64) bool {
 // AlertAfter is how long the condition of an alert about a forecast must hold.
 const AlertAfter = 5 * time.Minute
 
-// Alarming reports whether a forecast with the given time left should raise an alert. A closer
-// limit needs less confidence once half of it is used. An alert that is firing needs less still, so
-// that it does not flap. used is the series' share of its limit.
-func Alarming(left time.Duration, confidence, used float64, firing bool) bool {
-	const day = 24 * time.Hour
+// vague reports whether the limit may well be reached in half of the expected time.
+func (f *Forecast) vague(now int64) bool {
+	left := f.Expected - now
+	return 2*(f.Earliest-now) < left && left > 15*history.Minute
+}
+
+// Alarming reports whether the forecast should raise an alert at time now. used is the series' share of
+// its limit. A closer limit needs less confidence once half of it is used. A vague date needs more,
+// because it mostly comes from usage that drifts. An alert that is firing needs little, so that it does
+// not flap.
+func (f *Forecast) Alarming(now int64, used float64, firing bool) bool {
+	left := f.Expected - now
 	if firing {
-		return left <= 21*day && confidence >= leastConfidence
+		return left <= 3*history.Week && f.Confidence >= leastConfidence
 	}
-	return left <= 30*time.Hour && confidence >= Likely && used >= 0.5 || left <= 14*day && confidence >= 0.6
+	soon, later := Likely, 0.6
+	if f.vague(now) {
+		soon, later = 0.7, 0.9
+	}
+	return left <= 30*history.Hour && f.Confidence >= soon && used >= 0.5 || left <= usualHorizon && f.Confidence >= later
 }

@@ -55,6 +55,7 @@ test("web UI against a real cluster", async (t) => {
     await panel("Forecast").getByRole("link", { name: "Show charts" }).click();
     await page.getByRole("img", { name: "of Node east-1 over time" }).first().locator("canvas").waitFor();
     await see("set monitoring.prometheus");
+    await see("No forecast has been checked yet", panel("Accuracy"));
     await capture("forecast-empty");
     await visit("Overview");
   });

@@ -10,6 +10,7 @@ import (
 	"github.com/forestall/forestall/agent/internal/monitoring"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/series/forecastwire"
 	"github.com/forestall/forestall/scoring/outlook"
 )
 
@@ -58,6 +59,9 @@ func (r *forecastReport) update(p *evidence.Pipeline, sources *monitoring.Source
 		m.SeedingError = seedingErrors[i]
 		message.Forecasts = append(message.Forecasts, m)
 	}
+	for key, results := range p.Results() {
+		message.Results = append(message.Results, forecastwire.Results(key, results))
+	}
 	r.reported, r.seedingErrors, r.composed = all, seedingErrors, now
 	r.message.Store(message)
 }
@@ -77,18 +81,15 @@ func similarForecasts(a, b evidence.Forecast) bool {
 func forecastMessage(p *evidence.Pipeline, f *evidence.Forecast) *forestallpb.SeriesForecast {
 	m := &forestallpb.SeriesForecast{
 		Resource: string(f.Resource), Series: f.Series, Status: f.Status(), Value: f.Value, Limit: f.Limit, Unit: f.Unit, At: convert.Time(f.At),
-		Confidence: f.Confidence, Cause: string(f.Cause), Reason: f.Reason, NearlyFull: f.Full, HistorySince: convert.Time(f.Since),
-		PeriodSeconds: uint32(f.Period),
+		Cause: string(f.Cause), Reason: f.Reason, NearlyFull: f.Full, HistorySince: convert.Time(f.Since), Chart: forecastwire.Chart(p.Chart(f)),
 	}
-	if f.Confidence > 0 {
-		m.Earliest, m.Expected, m.Latest = convert.Time(time.Unix(f.Earliest, 0)), convert.Time(time.Unix(f.Expected, 0)), convert.Time(time.Unix(f.Latest, 0))
-	}
-	start, step, intervals := p.Chart(f)
-	m.Chart = &forestallpb.ForecastChart{Start: convert.Time(time.Unix(start, 0)), StepSeconds: uint32(step)}
-	for i, r := range intervals {
-		if c := m.Chart; r.Known() {
-			c.Steps, c.Lows, c.Highs = append(c.Steps, uint32(i)), append(c.Lows, r.Low), append(c.Highs, r.High)
-		}
-	}
+	forecastwire.SetForecast(m, f.Forecast)
 	return m
+}
+
+// Adjust applies the models that the leader has refitted to the fleet, unless m is nil.
+func (s *Sampler) Adjust(m *forestallpb.ForecastAdjustments) {
+	if m != nil {
+		s.cfg.Pipeline.Adjust(forecastwire.FromAdjustments(m))
+	}
 }

@@ -26,8 +26,8 @@ type replayedAgent struct {
 	starts, ends          []int64         // of the incidents that have not been passed, in order
 }
 
-func newReplayedAgent(l Label, metrics []string, horizon time.Duration) *replayedAgent {
-	a := &replayedAgent{Pipeline: evidence.New(evidence.Config{}), spec: forestall.GroupSpec{Policy: forestall.Policy{Horizon: forestall.Duration(horizon)}}}
+func newReplayedAgent(cfg evidence.Config, l Label, metrics []string, horizon time.Duration) *replayedAgent {
+	a := &replayedAgent{Pipeline: evidence.New(cfg), spec: forestall.GroupSpec{Policy: forestall.Policy{Horizon: forestall.Duration(horizon)}}}
 	for i, name := range metrics {
 		u := l.Usage[name]
 		s := collect.Sample{Series: cmp.Or(u.Series, name), Unit: u.Unit, Limit: l.Limits[name], Role: collect.Role(l.Roles[name])}

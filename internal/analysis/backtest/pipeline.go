@@ -11,11 +11,14 @@ import (
 	"strings"
 	"time"
 
+	"github.com/forestall/forestall/agent/evidence"
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/internal/analysis/playback"
 	"github.com/forestall/forestall/internal/series/recording"
+	"github.com/forestall/forestall/internal/series/usage"
 	"github.com/forestall/forestall/scoring/consolidate"
 	"github.com/forestall/forestall/scoring/detect"
+	"github.com/forestall/forestall/scoring/outlook"
 	leader "github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/scheduler"
 )
@@ -27,6 +30,8 @@ type Pipeline struct {
 	Workload string               // selects the scorer's variant for series; recordings have their own
 	// Group sets the deadlines for slow failures. Its spec may be empty.
 	Group Case
+	// Forecaster replaces the shipped model for long-term forecasts of series.
+	Forecaster *outlook.Model
 
 	dir    string // the directory that labels was read from
 	labels Labels
@@ -93,7 +98,7 @@ func (p *Pipeline) Score(set Set, s Series) (Scores, error) {
 		policy.Horizon = forestall.Duration(in.Horizon)
 	}
 	label := p.labels.Series[s.ID]
-	agent := newReplayedAgent(label, s.Metrics, in.Horizon)
+	agent := newReplayedAgent(evidence.Config{Forecaster: p.Forecaster}, label, s.Metrics, in.Horizon)
 	out := Scores{SeriesInfo: s.SeriesInfo, Background: in.Anomaly.Background()}
 	out.noteLimits(label, s)
 	for i, t := range s.T {
@@ -115,6 +120,9 @@ func (p *Pipeline) Score(set Set, s Series) (Scores, error) {
 			rows, r := model.Left.Rows(x, fold)
 			out.Left, out.Range = append(out.Left, rows), append(out.Range, r)
 		}
+	}
+	for _, r := range agent.Results() {
+		out.accuracy.Add(r.Accuracy)
 	}
 	return out, nil
 }
@@ -154,8 +162,10 @@ func (p *Pipeline) Play(ctx context.Context, files []string, progress func(time.
 		}
 		set.Horizon = max(set.Horizon, int64(m.Subject.Horizon.D().Seconds()))
 		m.Report.Probability = m.Report.Score.Percent / 100 // as the cluster shows it
-		if scores[id].Add(t, m.Report); t%60 == 0 {
-			scores[id].AddForecasts(t, player.Forecasts(m.Report.Score.Resource, m.At))
+		if scores[id].Add(t, m.Report); t%60 == 0 || len(scores[id].T) == 1 {
+			forecasts := player.Forecasts(m.Report.Score.Resource, m.At)
+			scores[id].Forecast = max(scores[id].Forecast, len(forecasts))
+			scores[id].AddForecasts(t, forecasts)
 			progress(m.At)
 		}
 	})
@@ -169,7 +179,9 @@ func (p *Pipeline) Play(ctx context.Context, files []string, progress func(time.
 	})
 	var out []Scores
 	for _, id := range slices.Sorted(maps.Keys(scores)) {
-		scores[id].Forecast = 1 // agents find the limits
+		if scores[id].Forecast == 0 {
+			scores[id].NotForecast = []usage.Note{{Node: id, Series: "all series", Text: "The recording has no series with a limit."}}
+		}
 		set.Series, out = append(set.Series, scores[id].SeriesInfo), append(out, *scores[id])
 	}
 	if err == nil && len(out) == 0 {

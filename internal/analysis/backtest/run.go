@@ -16,6 +16,7 @@ import (
 	"github.com/forestall/forestall/internal/series/usage"
 	"github.com/forestall/forestall/scoring/consolidate"
 	"github.com/forestall/forestall/scoring/detect"
+	"github.com/forestall/forestall/scoring/outlook"
 )
 
 // watcher computes signals from a resource's metrics, row by row.
@@ -67,6 +68,9 @@ type Scores struct {
 	// Alerts lists when forecasts raised and resolved alerts.
 	Alerts   []Event
 	alerting map[string]alertState
+	// dates has the earliest likely forecast of each hour. accuracy is what the agent has measured.
+	dates    []dated
+	accuracy outlook.Accuracy
 	// Forecast counts the metrics that were forecast against a limit. NotForecast lists the others.
 	Forecast                 int
 	NotForecast, Assumptions []usage.Note

@@ -40,10 +40,11 @@ type alertState struct {
 // AddForecasts derives alerts from the resource's forecasts at time t, as the leader does. Once a
 // minute is enough.
 func (s *Scores) AddForecasts(t int64, forecasts []evidence.Forecast) {
+	s.noteDate(t, forecasts)
 	current := map[string]alertState{}
 	for _, f := range forecasts {
 		a, pending := s.alerting[f.Series]
-		if !outlook.Alarming(time.Duration(f.Expected-t)*time.Second, f.Confidence, f.Value/f.Limit, a.firing) {
+		if !f.Alarming(t, f.Value/f.Limit, a.firing) {
 			continue
 		}
 		if !pending {

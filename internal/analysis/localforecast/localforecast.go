@@ -20,6 +20,10 @@ const (
 	tooShort = "There is less than an hour of history. Use a longer time range, or try again later."
 )
 
+// To keep a run short, the accuracy is measured on at most maxChecked series, with at most
+// checksPerSeries forecasts each.
+const maxChecked, checksPerSeries = 40, 200
+
 // Input is what to forecast.
 type Input struct {
 	Tables    []usage.Table
@@ -34,6 +38,9 @@ type Result struct {
 	// mount point, if any.
 	Forecasts                []*forestallpb.SeriesForecast
 	NotForecast, Assumptions []usage.Note
+	// Accuracy is that of forecasts at earlier rows of Checked of the series.
+	Accuracy outlook.Accuracy
+	Checked  int
 }
 
 // Run forecasts each series from its last row.
@@ -54,7 +61,12 @@ func (in Input) Run(ctx context.Context) (r Result, _ error) {
 			if note.Text = g.Assumption; note.Text != "" {
 				r.Assumptions = append(r.Assumptions, note)
 			}
-			tracker, f := replay(&g, in.Incidents)
+			check := r.Checked < maxChecked && r.Checked*len(in.Tables) < maxChecked*(i+1) // spread over all tables
+			tracker, f := replay(&g, in.Incidents, check)
+			if check && tracker.Record != nil {
+				r.Checked++
+				r.Accuracy.Add(tracker.Record.Accuracy)
+			}
 			r.Forecasts = append(r.Forecasts, message(note.Node, &g, tracker, f))
 		}
 		in.Progress(i+1, len(in.Tables))
@@ -92,15 +104,16 @@ func typicalStep(rows []usage.Row) int64 {
 }
 
 // replay feeds the rows of g in order through one tracker, and returns the forecast at the last row.
-func replay(g *usage.Gauge, incidents [][2]int64) (*outlook.Tracker, outlook.Forecast) {
-	t := &outlook.Tracker{History: new(history.Series)}
+// With check, it also forecasts along the way, so that the tracker measures its accuracy.
+func replay(g *usage.Gauge, incidents [][2]int64, check bool) (*outlook.Tracker, outlook.Forecast) {
+	t := &outlook.Tracker{History: new(history.Series), Kind: outlook.KindOf(g.Name, g.Unit)}
 	var restarts []int64
 	for _, incident := range incidents {
 		restarts = append(restarts, incident[:]...)
 	}
 	slices.Sort(restarts)
-	for i, row := range g.Rows {
-		fillGap(t.History, g.Rows[max(0, i-2):i+1])
+	every, next := max(history.Hour, (g.Last().At-g.Rows[0].At)/checksPerSeries), int64(0)
+	for _, row := range g.Rows {
 		for ; len(restarts) > 0 && restarts[0] <= row.At; restarts = restarts[1:] {
 			t.History.MarkRestart(restarts[0])
 		}
@@ -109,23 +122,15 @@ func replay(g *usage.Gauge, incidents [][2]int64) (*outlook.Tracker, outlook.For
 			t.History.Add(row.At-1, row.High)
 		}
 		t.History.Add(row.At, row.Value)
+		if check && row.At >= next {
+			t.Forecast(row.At, row.Value, row.Limit)
+			next = row.At + every
+		}
 	}
 	last := g.Last()
+	t.Invalidate()
 	f, _ := t.Forecast(last.At, last.Value, last.Limit)
 	return t, f
-}
-
-// fillGap repeats the second of three rows until the third, if they are sparse but regular. Daily
-// and weekly peaks are found only in a history that has a value every ten minutes. A straight
-// line between the rows would look like hours of steady growth.
-func fillGap(h *history.Series, rows []usage.Row) {
-	const step = 10 * history.Minute
-	if len(rows) < 3 || rows[2].At-rows[1].At > min(history.Week, 3*(rows[1].At-rows[0].At)/2) {
-		return
-	}
-	for at := rows[1].At + step; at < rows[2].At; at += step {
-		h.Add(at, rows[1].Value)
-	}
 }
 
 // byUrgency orders as a cluster does. It compares the time left, because files end at different times.

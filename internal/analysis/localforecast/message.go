@@ -1,9 +1,14 @@
 package localforecast
 
 import (
+	"time"
+
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/forestall/forestall/agent/collect"
+	"github.com/forestall/forestall/agent/evidence"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/series/forecastwire"
 	"github.com/forestall/forestall/internal/series/history"
 	"github.com/forestall/forestall/internal/series/usage"
 	"github.com/forestall/forestall/scoring/outlook"
@@ -16,12 +21,11 @@ func message(node string, g *usage.Gauge, t *outlook.Tracker, f outlook.Forecast
 	last := g.Last()
 	m := &forestallpb.SeriesForecast{
 		Node: node, Resource: g.Place, Series: g.Name, Status: outlook.Steady, Value: last.Value, Limit: last.Limit, Unit: g.Unit, At: timestamp(last.At),
-		Confidence: f.Confidence, NearlyFull: t.Full(last.At, last.Value, last.Limit), HistorySince: timestamp(t.History.Start()), PeriodSeconds: uint32(f.Period),
+		NearlyFull: t.Full(last.At, last.Value, last.Limit), HistorySince: timestamp(t.History.Start()),
+		Reason: evidence.DescribeOutlook(collect.Sample{Series: g.Name, Value: last.Value, Limit: last.Limit, Unit: g.Unit}, f, time.Unix(last.At, 0)),
 	}
 	span := history.Retention
-	if f.Confidence > 0 {
-		m.Earliest, m.Expected, m.Latest = timestamp(f.Earliest), timestamp(f.Expected), timestamp(f.Latest)
-	}
+	forecastwire.SetForecast(m, f)
 	switch {
 	case f.Confidence >= outlook.Likely:
 		m.Status = outlook.RunningOut
@@ -29,12 +33,6 @@ func message(node string, g *usage.Gauge, t *outlook.Tracker, f outlook.Forecast
 	case m.GetNearlyFull():
 		m.Status = outlook.NearlyFull
 	}
-	start, step, intervals := t.History.Chart(last.At, span)
-	m.Chart = &forestallpb.ForecastChart{Start: timestamp(start), StepSeconds: uint32(step)}
-	for i, r := range intervals {
-		if c := m.Chart; r.Known() {
-			c.Steps, c.Lows, c.Highs = append(c.Steps, uint32(i)), append(c.Lows, r.Low), append(c.Highs, r.High)
-		}
-	}
+	m.Chart = forecastwire.Chart(t.History.Chart(last.At, span))
 	return m
 }

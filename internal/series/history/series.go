@@ -43,7 +43,16 @@ var empty = Range{float32(math.Inf(1)), float32(math.Inf(-1))}
 // Known reports whether the interval had any sample.
 func (r Range) Known() bool { return r.Low <= r.High }
 
-func (r Range) union(o Range) Range { return Range{min(r.Low, o.Low), max(r.High, o.High)} }
+// union avoids min and max, whose handling of NaN makes them several times slower.
+func (r Range) union(o Range) Range {
+	if o.Low < r.Low {
+		r.Low = o.Low
+	}
+	if o.High > r.High {
+		r.High = o.High
+	}
+	return r
+}
 
 // Bucket is the range of the values from Start until End.
 type Bucket struct {
@@ -175,6 +184,24 @@ func (s *Series) Since(from int64) iter.Seq[Bucket] {
 			from = max(from, end*width)
 		}
 	}
+}
+
+// Buckets returns what Since yields.
+func (s *Series) Buckets(from int64) []Bucket {
+	most := 0
+	for i := range s.tiers {
+		most += len(s.tiers[i].buckets)
+	}
+	return slices.AppendSeq(make([]Bucket, 0, most), s.Since(from))
+}
+
+// RangeSince returns the range of the buckets that end after from.
+func (s *Series) RangeSince(from int64) Range {
+	all := empty
+	for b := range s.Since(from) {
+		all = all.union(b.Range)
+	}
+	return all
 }
 
 // handOver returns the index of the first bucket of tier i whose samples are also in the next

@@ -72,6 +72,8 @@ type session struct {
 	sent    map[forestall.TaskID]*sentTask // tasks that the leader is waiting for
 	version string                         // the agent's release
 	peer    string                         // address of the agent's peer port, as it reported it
+	// termSince is the start of the leader term.
+	termSince time.Time
 	// supportsKeep is true if the agent can be told to leave a group unchanged. Earlier releases
 	// cannot.
 	supportsKeep bool
@@ -161,7 +163,7 @@ func (hub *Hub) Serve(node forestall.NodeID, key string, s func() fsm.State, adm
 		hub.drop(old)
 	}
 	hub.sessions[node] = sess
-	sess.term = hub.term
+	sess.term, sess.termSince = hub.term, hub.since
 	hub.assigned = 0
 	hub.mu.Unlock()
 	hub.evidence.Connected(node, true, time.Now().UTC())

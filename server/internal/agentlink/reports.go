@@ -96,6 +96,9 @@ func (rd *reportReader) read(ctx context.Context, r *forestallpb.Report) error {
 	ack.Diversions = rd.diversions(s, u.Routers, now)
 	rd.endpoints.keep(ack.Diversions)
 	ack.Near, ack.FailedEndpoints = rd.localityShares(s, sess.node, u.Routers, now), rd.endpoints.failed(s, u.Routers, now)
+	if r.GetForecasts() != nil {
+		ack.ForecastAdjustments = rd.Forecasts.Adjustments(sess.node, sess.termSince, now)
+	}
 	rd.send(sess, &forestallpb.ConnectResponse{Item: &forestallpb.ConnectResponse_Ack{Ack: ack}})
 	rd.confirmEpochs(ctx, sess, s, r.GetSeq(), u.Routers)
 	waiting := rd.last.waiting(s, sess.node, revision, applied, u)

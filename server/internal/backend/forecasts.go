@@ -12,14 +12,27 @@ import (
 	"github.com/forestall/forestall/server/internal/forecasts"
 )
 
-var _ rpc.ForecastBackend = (*Backend)(nil)
+var (
+	_ rpc.ForecastBackend      = (*Backend)(nil)
+	_ rpc.ForecastModelBackend = (*Backend)(nil)
+)
 
-// Forecasts implements rpc.ForecastBackend.
-func (b *Backend) Forecasts(r *forestallpb.ListForecastsRequest, visible func(rpc.State, forestall.GroupID) bool) ([]*forestallpb.SeriesForecast, bool) {
-	fleet, q := b.replica.Fleet(), forecasts.Query{Group: forestall.GroupID(r.GetGroup()), All: r.GetAll(), Charts: r.GetCharts()}
+func forecastQuery(r *forestallpb.ListForecastsRequest, visible func(rpc.State, forestall.GroupID) bool) forecasts.Query {
+	q := forecasts.Query{Group: forestall.GroupID(r.GetGroup()), All: r.GetAll(), Charts: r.GetCharts()}
 	if visible != nil {
 		q.Visible = func(s fsm.State, g forestall.GroupID) bool { return visible(s, g) }
 	}
+	return q
+}
+
+// ForecastModels implements rpc.ForecastModelBackend.
+func (b *Backend) ForecastModels(r *forestallpb.ListForecastsRequest, visible func(rpc.State, forestall.GroupID) bool) ([]*forestallpb.ForecastModel, *forestallpb.ForecastAccuracy) {
+	return b.replica.Agents.Forecasts.Models(b.replica.Fleet(), forecastQuery(r, visible), time.Now().UTC())
+}
+
+// Forecasts implements rpc.ForecastBackend.
+func (b *Backend) Forecasts(r *forestallpb.ListForecastsRequest, visible func(rpc.State, forestall.GroupID) bool) ([]*forestallpb.SeriesForecast, bool) {
+	fleet, q := b.replica.Fleet(), forecastQuery(r, visible)
 	if q.Group != "" && !fleet.HasGroup(q) {
 		return nil, false
 	}

@@ -74,6 +74,7 @@ func (m *Monitor) Update(now time.Time) []forestall.Alert {
 	fleet := m.Fleet()
 	all := m.Store.List(fleet, Query{}, now)
 	m.Gauges.Set(all)
+	m.Gauges.setModels(m.Store.fleetModels(now))
 	m.updated, m.alerts = now, m.prolong(fleet.Local, m.conditions(fleet.Local, all, now), now)
 	return m.alerts
 }
@@ -125,7 +126,8 @@ func (m *Monitor) conditions(s fsm.State, all []*forestallpb.SeriesForecast, now
 				fmt.Sprintf("%s of %s is at %.1f %% of its limit: %s", f.GetSeries(), owner, 100*f.GetValue()/f.GetLimit(), f.GetReason())))
 		}
 		left, used := f.GetExpected().AsTime().Sub(now), f.GetValue()/f.GetLimit()
-		if f.GetExpected() == nil || !outlook.Alarming(left, f.GetConfidence(), used, firing(AlertForecast)) {
+		dated := outlook.Forecast{Earliest: f.GetEarliest().GetSeconds(), Expected: f.GetExpected().GetSeconds(), Confidence: f.GetConfidence()}
+		if f.GetExpected() == nil || !dated.Alarming(now.Unix(), used, firing(AlertForecast)) {
 			continue
 		}
 		// After a move, the source keeps its trend for a while, although it has no clients.
@@ -136,7 +138,7 @@ func (m *Monitor) conditions(s fsm.State, all []*forestallpb.SeriesForecast, now
 			f.GetSeries(), owner, f.GetExpected().AsTime().Format("2006-01-02 15:04 UTC"), f.GetReason(), cmp.Or(f.GetPlan().GetSummary(), "none yet"))
 		warning := about(AlertForecast, "warning", summary)
 		alerts, m.urgent[warning.Key()] = append(alerts, warning), left < urgent && f.GetCause() == string(forestall.CauseWorkload)
-		begins := left <= imminent && outlook.Alarming(left, f.GetConfidence(), used, false)
+		begins := left <= imminent && dated.Alarming(now.Unix(), used, false)
 		if !f.GetPlan().GetAutomatic() && (begins || left <= 2*imminent && firing(AlertImminent)) {
 			alerts = append(alerts, about(AlertImminent, "critical", summary))
 		}

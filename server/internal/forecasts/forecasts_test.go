@@ -329,3 +329,16 @@ func BenchmarkUpdate(b *testing.B) {
 		})
 	}
 }
+
+func TestVagueDateNeedsMoreConfidenceAndPromisesNoMove(t *testing.T) {
+	for confidence, want := range map[float64][]string{0.7: nil, 0.9: {AlertForecast}} {
+		l := newLeader(t, 1)
+		f := l.disk(90, 4*24*time.Hour, confidence)
+		f.Earliest = timestamppb.New(l.now.Add(time.Hour))
+		l.report("n0", f)
+		l.want(time.Minute, want...)
+		if plan := l.Store.List(l.Fleet(), Query{}, l.now)[0].GetPlan(); plan.GetMoveAt() != nil || !strings.Contains(plan.GetSummary(), "once the score reaches 80") {
+			t.Errorf("got the plan %v", plan)
+		}
+	}
+}

@@ -9,9 +9,12 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/protobuf/types/known/timestamppb"
+
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/scoring/consolidate"
 	"github.com/forestall/forestall/scoring/outlook"
 	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
@@ -81,8 +84,13 @@ func actionFor(s fsm.State, view viewer, f *forestallpb.SeriesForecast, r forest
 		Hypervisor: f.GetResource() == "" || strings.HasPrefix(f.GetSeries(), "hypervisor."),
 	}
 	forecast.Series, forecast.Alias = seriesNames(f, v.Scores[r.ID].Disk)
+	data := float64(v.Seen[r.ID].DataSize)
+	if data == 0 && strings.HasSuffix(f.GetSeries(), "disk.used") {
+		data = f.GetValue()
+	}
+	took := evidence.Durations(s, g.Spec, data)
 	var standby time.Time
-	standby, forecast.MoveFrom, forecast.Deadline = deadlines(s, g.Spec, f, float64(v.Seen[r.ID].DataSize), now)
+	standby, forecast.MoveFrom, forecast.Deadline = deadlines(g.Spec, f, took, now)
 	response := scheduler.NewSurvey(s, v, now).Respond(g, forecast)
 
 	a := describeMove(response, len(g.Spec.Policy.Windows) > 0)
@@ -91,6 +99,7 @@ func actionFor(s fsm.State, view viewer, f *forestallpb.SeriesForecast, r forest
 		if slices.ContainsFunc(response.Steps, isStandby) {
 			a.standby = standby
 		}
+		a.awaitRisk(f, g.Spec.WithDefaults().Policy, evidence.Deadlines(g.Spec, took, now), now)
 	}
 	i := slices.IndexFunc(response.Steps, func(step scheduler.ResponseStep) bool { return step.Kind == forestall.Remedy })
 	if i < 0 {
@@ -104,6 +113,25 @@ func actionFor(s fsm.State, view viewer, f *forestallpb.SeriesForecast, r forest
 		a.summary = command + "; no move follows: " + obstacle(response)
 	}
 	return a
+}
+
+// awaitRisk removes the deadlines that have passed although the risk is still too low for their action.
+// That happens if the interval is wide, as for a disk that grows in rare steps.
+func (a *action) awaitRisk(f *forestallpb.SeriesForecast, p forestall.Policy, d consolidate.Deadlines, now time.Time) {
+	left := func(t *timestamppb.Timestamp) forestall.Duration {
+		return forestall.Duration(max(0, t.AsTime().Sub(now)))
+	}
+	dates := forestall.Forecast{Lower: left(f.GetEarliest()), Median: left(f.GetExpected()), Upper: left(f.GetLatest()), Probability: f.GetConfidence()}
+	if d.Move == 0 || dates.Upper.D() <= imminent { // the confidence grows as such a limit comes closer
+		return
+	}
+	risk := 100 * d.Probability(&dates, 0)
+	if risk < float64(p.PreProvision) && !a.standby.After(now) {
+		a.standby = time.Time{}
+	}
+	if risk < float64(p.Activate) && !a.move.After(now) {
+		a.move, a.summary = time.Time{}, fmt.Sprintf("%s, once the score reaches %d", a.summary, p.Activate)
+	}
 }
 
 func isStandby(step scheduler.ResponseStep) bool { return step.Kind == forestall.PreProvision }
@@ -175,15 +203,12 @@ func seriesNames(f *forestallpb.SeriesForecast, disk scheduler.Disk) (series, al
 }
 
 // deadlines returns when the score reaches the thresholds for a standby and for a move, and the last
-// time at which that move can begin. data is the size of the group's data in bytes, or 0 if unknown.
-func deadlines(s fsm.State, spec forestall.GroupSpec, f *forestallpb.SeriesForecast, data float64, now time.Time) (standby, move, last time.Time) {
-	if data == 0 && strings.HasSuffix(f.GetSeries(), "disk.used") {
-		data = f.GetValue()
-	}
+// time at which that move can begin.
+func deadlines(spec forestall.GroupSpec, f *forestallpb.SeriesForecast, took scheduler.Durations, now time.Time) (standby, move, last time.Time) {
 	due := func(failure time.Time, lead time.Duration) time.Time {
 		return now.Add(max(0, failure.Sub(now)-lead)).Truncate(time.Second)
 	}
-	took, earliest := evidence.Durations(s, spec, data), f.GetEarliest().AsTime()
+	earliest := now.Add(consolidate.Onset(f.GetEarliest().AsTime().Sub(now), f.GetExpected().AsTime().Sub(now)))
 	standbyLead, moveLead := took.Leads(nil, now)
 	last = due(earliest, moveLead)
 	if horizon := spec.Policy.Horizon.D(); horizon > 0 {

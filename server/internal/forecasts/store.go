@@ -1,5 +1,5 @@
 // Package forecasts keeps the agents' forecasts on the leader. It adds what each group's policy
-// will do about them, and derives their alerts and metrics.
+// will do about them, and derives their alerts and metrics. It also refits the forecaster to the fleet.
 package forecasts
 
 import (
@@ -37,18 +37,23 @@ var statuses = []string{outlook.RunningOut, outlook.NearlyFull, outlook.Steady}
 type Store struct {
 	mu      sync.Mutex
 	reports map[forestall.NodeID]report
+
+	refitting sync.Mutex // guards the fields below
+	models    map[outlook.Key]model
+	refitted  time.Time
 }
 
 type report struct {
 	received  time.Time
 	forecasts []*forestallpb.SeriesForecast // without charts; not modified
 	charts    []*forestallpb.ForecastChart
+	results   map[outlook.Key]*outlook.Results // not modified
 }
 
 // Put replaces the forecasts of a node, and takes ownership of r. sent is the time of the report by
 // the agent's clock. Invalid forecasts are dropped.
 func (s *Store) Put(node forestall.NodeID, r *forestallpb.ForecastReport, sent, now time.Time) {
-	skew, kept := now.Sub(sent).Truncate(time.Minute), report{received: now}
+	skew, kept := now.Sub(sent).Truncate(time.Minute), report{received: now, results: validResults(r.GetResults(), now)}
 	for _, f := range r.GetForecasts() {
 		if !valid(f) || len(kept.forecasts) == maxForecasts {
 			continue
@@ -82,6 +87,7 @@ func valid(f *forestallpb.SeriesForecast) bool {
 	undated := f.GetEarliest() == nil && f.GetExpected() == nil && f.GetLatest() == nil && f.GetStatus() != outlook.RunningOut
 	return proto.Size(f) <= maxSize && slices.Contains(statuses, f.GetStatus()) && (dated || undated) && f.GetAt().IsValid() && f.GetHistorySince().IsValid() &&
 		f.GetLimit() > 0 && math.Abs(f.GetLimit())+math.Abs(f.GetValue()) <= math.MaxFloat32 && f.GetConfidence() >= 0 && f.GetConfidence() <= 1 &&
+		!slices.ContainsFunc(f.GetRisks(), func(r *forestallpb.ForecastRisk) bool { return !(r.GetProbability() >= 0 && r.GetProbability() <= 1) }) &&
 		c.GetStart().IsValid() && len(c.GetLows()) == len(c.GetSteps()) && len(c.GetHighs()) == len(c.GetSteps()) &&
 		slices.IsSorted(c.GetSteps()) && !slices.ContainsFunc(c.GetLows(), notFinite) && !slices.ContainsFunc(c.GetHighs(), notFinite)
 }

@@ -69,7 +69,7 @@ func (m *metrics) setGauges(s fsm.State, v scheduler.View) {
 func (m *metrics) clear() {
 	m.counted = nil
 	m.resources.Reset()
-	m.forecasts.Set(nil)
+	m.forecasts.Clear()
 	m.running.Set(0)
 	m.connected.Set(0)
 }

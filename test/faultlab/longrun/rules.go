@@ -49,3 +49,25 @@ func (n *netdata) firing(values []float64) bool {
 	}
 	return n.holds > 0
 }
+
+// MixinAlerts returns when the mixin's alert began and ended, for rows in percent of the limit. Each
+// value holds until the next row. Times are Unix seconds.
+func MixinAlerts(times []int64, values []float64) (all [][2]int64) {
+	var m mixin
+	var minutes []float64
+	row, fired := 0, false
+	for at := times[0]; at <= times[len(times)-1]; at += 60 {
+		for row+1 < len(times) && times[row+1] <= at {
+			row++
+		}
+		minutes = append(minutes, values[row])
+		firing := m.firing(minutes)
+		if firing && !fired {
+			all = append(all, [2]int64{at})
+		}
+		if fired = firing; firing {
+			all[len(all)-1][1] = at
+		}
+	}
+	return all
+}

@@ -3,8 +3,9 @@ import { useForecasts } from "../api/queries";
 import { GroupLink, Hint, Loaded, Notice, Page, Status, useParam } from "../components/basics";
 import { Pager, pageSize } from "../components/DataTable";
 import { duration, minute, quantity, unix } from "../format";
+import { AccuracyPanel } from "./AccuracyPanel";
 import { ForecastChart } from "./ForecastChart";
-import { Due, forecastKey, Owner, ownerOf, percentUsed, type Forecast } from "./parts";
+import { Due, forecastKey, Owner, ownerOf, percent, percentUsed, type Forecast } from "./parts";
 
 const historyOf = (f: Forecast) => unix(f.at) - unix(f.history_since);
 
@@ -13,7 +14,7 @@ export default function ForecastPage() {
   const [skip, setSkip] = useParam("offset");
   const offset = Number(skip) || 0;
   const query = useForecasts({ group, all: true, charts: true, offset, page_size: pageSize });
-  const urgent = useForecasts({ group, page_size: 1 }).data;
+  const urgent = useForecasts({ group, page_size: 1 }).data; // only a first page has the accuracy
   const showAll = (
     <Button size="xs" variant="default" onClick={() => setGroup("")}>
       Show all groups
@@ -41,6 +42,7 @@ export default function ForecastPage() {
               <Row key={forecastKey(f)} forecast={f} now={query.dataUpdatedAt} />
             ))}
             <Pager offset={offset} total={total} onChange={(next) => setSkip(String(next))} />
+            {total > 0 && urgent && <AccuracyPanel accuracy={urgent.accuracy} models={urgent.models} />}
           </>
         )}
       </Loaded>
@@ -89,6 +91,14 @@ function Row({ forecast: f, now }: { forecast: Forecast; now: number }) {
                 {quantity(f.confidence ?? 0, "ratio")}.
               </Hint>
             </div>
+          )}
+          {f.risks && (
+            <Text>
+              Risk:{" "}
+              {f.risks
+                .map((r) => `${percent(r.probability ?? 0, 1)} within ${duration(r.within_seconds ?? 0)}`)
+                .join(", ")}
+            </Text>
           )}
           {plan && (
             <Notice tone={plan.automatic ? "info" : "plain"} title={`Plan: ${plan.summary}`}>

@@ -14,7 +14,9 @@ export const Owner = ({ of }: { of: Forecast }) => (
 
 export const ownerOf = (f: Forecast) => (f.resource ? `${f.resource} on ${f.node}` : `Node ${f.node}`);
 
-export const percentUsed = ({ value = 0, limit = 1 }: Forecast) => `${Math.round((100 * value) / limit)}%`;
+export const percent = (part: number, whole: number) => `${Math.round((100 * part) / whole)}%`;
+
+export const percentUsed = ({ value = 0, limit = 1 }: Forecast) => percent(value, limit);
 
 /** A time in the future, with the time left. now is in milliseconds. */
 export function Due({ at, now }: { at?: string; now: number }) {

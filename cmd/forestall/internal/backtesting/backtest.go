@@ -25,6 +25,7 @@ import (
 	"github.com/forestall/forestall/internal/analysis/backtest"
 	"github.com/forestall/forestall/internal/series/usage"
 	"github.com/forestall/forestall/scoring/consolidate"
+	"github.com/forestall/forestall/scoring/outlook"
 )
 
 // Result is the output for one data set.
@@ -46,6 +47,8 @@ type Result struct {
 	Forecast    int          `json:"forecast"`
 	NotForecast []usage.Note `json:"not_forecast,omitempty"`
 	Assumptions []usage.Note `json:"assumptions,omitempty"`
+	// Accuracy compares the long-term forecasts with what followed.
+	Accuracy backtest.Accuracy `json:"accuracy,omitzero"`
 }
 
 // Thresholds returns the switchover thresholds, in percent, with which the group's own is compared.
@@ -246,15 +249,23 @@ func drawTimeline(w io.Writer, all []Result) {
 	}
 }
 
-// drawNotes states which metrics could not have raised an alert.
+// drawNotes states how accurate the forecasts were, and which metrics could not have raised an alert.
 func drawNotes(w io.Writer, all []Result) {
 	var sum Result
 	for _, t := range all {
 		sum.Forecast += t.Forecast
+		sum.Accuracy.Add(t.Accuracy)
 		sum.NotForecast, sum.Assumptions = append(sum.NotForecast, t.NotForecast...), append(sum.Assumptions, t.Assumptions...)
 	}
 	if sum.Forecast == 0 {
 		fmt.Fprintln(w, "\nNothing was forecast against a limit.")
+	} else if sum.Accuracy.Accuracy != (outlook.Accuracy{}) {
+		fmt.Fprintf(w, "\n%s\n", metricinput.DescribeAccuracy(sum.Accuracy.Accuracy))
+	}
+	if a := sum.Accuracy; a.IncidentsBefore+a.IncidentsWithin+a.IncidentsAfter > 0 {
+		n := a.IncidentsBefore + a.IncidentsWithin + a.IncidentsAfter
+		fmt.Fprintf(w, "Incidents: of %s before one, %d %% had it within the interval, %d %% before it and %d %% after it.\n",
+			format.Count(n, "hourly forecast"), (200*a.IncidentsWithin+n)/(2*n), (200*a.IncidentsBefore+n)/(2*n), (200*a.IncidentsAfter+n)/(2*n))
 	}
 	metricinput.DrawNotes(w, sum.Assumptions, sum.NotForecast, "-o json")
 }
@@ -286,6 +297,7 @@ func backtestSet(ctx context.Context, env *cli.Env, pipeline *backtest.Pipeline,
 		t.Rows += len(scores.T)
 		t.Values += values
 		t.Forecast += scores.Forecast
+		t.Accuracy.Add(scores.Accuracy(truth))
 		t.NotForecast, t.Assumptions = append(t.NotForecast, scores.NotForecast...), append(t.Assumptions, scores.Assumptions...)
 		if env.OutIsTerminal {
 			fmt.Fprintf(env.Err, "\r%s: %d of %d series", set.Name, t.Series, len(set.Series))
@@ -310,7 +322,14 @@ func backtestSet(ctx context.Context, env *cli.Env, pipeline *backtest.Pipeline,
 	}
 	t.TookMS = took.Milliseconds()
 	if len(t.Plan) > 0 {
-		t.Cheapest = slices.MinFunc(t.Plan, func(a, b backtest.Tally) int { return cmp.Compare(a.Cost, b.Cost) }).Activate
+		t.Cheapest = cheapest(t.Plan, t.Activate)
 	}
 	return t, errors.Join(err, w.Close())
+}
+
+// cheapest returns the threshold with the lowest cost. Of several, it returns the closest to the group's own.
+func cheapest(plan []backtest.Tally, own int) int {
+	return slices.MinFunc(plan, func(a, b backtest.Tally) int {
+		return cmp.Or(cmp.Compare(a.Cost, b.Cost), max(a.Activate-own, own-a.Activate)-max(b.Activate-own, own-b.Activate))
+	}).Activate
 }

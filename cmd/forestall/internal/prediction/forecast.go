@@ -18,6 +18,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/cmd/forestall/internal/metricinput"
+	"github.com/forestall/forestall/internal/series/forecastwire"
 	"github.com/forestall/forestall/scoring/outlook"
 )
 
@@ -55,7 +56,7 @@ func ForecastCommand(env *cli.Env) *cobra.Command {
 	f.Lookup("step").Usage += "; default: 5m, and 1h for node_exporter's data before the last day"
 	f.VisitAll(func(flag *pflag.Flag) { inputFlags = append(inputFlags, flag.Name) })
 	f.StringVar(&in.Data, "data", "", "CSV file, saved range query (JSON), or a directory of such files")
-	f.BoolVar(&o.all, "all", false, "list the fullest series of every resource and node; with --from or --data, every series")
+	f.BoolVar(&o.all, "all", false, "list the fullest series of every resource and node, and the accuracy of each model; with --from or --data, every series")
 	f.StringVar(&o.html, "html", "", "also write the listed forecasts with charts to this `FILE`")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		switch local := f.Changed("from") || f.Changed("data"); {
@@ -89,10 +90,16 @@ func showCluster(ctx context.Context, env *cli.Env, c *client.Client, group stri
 		shown = more.GetForecasts()
 	}
 	summary := fmt.Sprintf("%s of the cluster at %s.", format.Count(len(shown), "forecast"), minuteText(timestamppb.New(now)))
+	if r.GetAccuracy() != nil {
+		summary += "\n" + metricinput.DescribeAccuracy(forecastwire.FromAccuracy(r.GetAccuracy()))
+	}
 	if err := o.writePage(env, page{Summary: summary, now: now, forecasts: shown}); err != nil {
 		return err
 	}
-	return env.Show(r, func(w io.Writer) { drawForecasts(w, shown, now) })
+	return env.Show(r, func(w io.Writer) {
+		drawForecasts(w, shown, now)
+		drawModels(w, r, o.all)
+	})
 }
 
 // listForecasts returns all pages, with charts.
@@ -102,6 +109,9 @@ func listForecasts(ctx context.Context, c *client.Client, q *forestallpb.ListFor
 		page, err := c.Forecasts.ListForecasts(ctx, q)
 		if err != nil {
 			return nil, err
+		}
+		if q.GetOffset() == 0 {
+			all.Models, all.Accuracy = page.GetModels(), page.GetAccuracy()
 		}
 		if all.Forecasts, all.Total = append(all.Forecasts, page.GetForecasts()...), page.GetTotal(); q.GetOffset()+forecastPage >= page.GetTotal() {
 			return all, nil
@@ -147,18 +157,30 @@ func drawTable(w io.Writer, all []*forestallpb.SeriesForecast, now time.Time) {
 	for _, f := range all {
 		rows = append(rows, []string{
 			cmp.Or(f.GetResource(), "(host)"), f.GetNode(), f.GetSeries(), fmt.Sprintf("%.0f %%", 100*f.GetValue()/f.GetLimit()), sparkline(f), limitText(f, now),
-			format.If(f.GetStatus() == outlook.RunningOut, fmt.Sprintf("%.0f %%", 100*f.GetConfidence())), roughly(historyOf(f)),
+			format.If(f.GetStatus() == outlook.RunningOut, fmt.Sprintf("%.0f %%", 100*f.GetConfidence())), risksText(f), roughly(historyOf(f)),
 		})
 	}
-	format.Table(w, "RESOURCE NODE SERIES USED CHART LIMIT CONFIDENCE HISTORY", rows)
+	format.Table(w, "RESOURCE NODE SERIES USED CHART LIMIT CONFIDENCE RISK-1D/3D/14D HISTORY", rows)
 }
 
 // limitText returns when f reaches its limit, or else its status.
 func limitText(f *forestallpb.SeriesForecast, now time.Time) string {
+	if f.GetStatus() == outlook.Steady && historyOf(f).Seconds() < float64(outlook.ShortestHistory) {
+		return "too new to tell"
+	}
 	if f.GetStatus() != outlook.RunningOut {
 		return format.Words(f.GetStatus())
 	}
 	return fmt.Sprintf("%s (%s)", minuteText(f.GetExpected()), timeUntil(cmp.Or(now, f.GetAt().AsTime()), f.GetExpected()))
+}
+
+// risksText returns the probabilities of reaching the limit within each horizon that the history supports.
+func risksText(f *forestallpb.SeriesForecast) string {
+	all := slices.Repeat([]string{"-"}, max(len(outlook.RiskHorizons), len(f.GetRisks())))
+	for i, r := range f.GetRisks() {
+		all[i] = fmt.Sprintf("%.0f", 100*r.GetProbability())
+	}
+	return format.If(len(f.GetRisks()) > 0, strings.Join(all, "/")+" %")
 }
 
 func historyOf(f *forestallpb.SeriesForecast) time.Duration {

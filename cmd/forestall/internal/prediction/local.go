@@ -20,6 +20,7 @@ import (
 	"github.com/forestall/forestall/internal/analysis/backtest"
 	"github.com/forestall/forestall/internal/analysis/localforecast"
 	"github.com/forestall/forestall/internal/net/httpauth"
+	"github.com/forestall/forestall/internal/series/forecastwire"
 	"github.com/forestall/forestall/internal/series/usage"
 	"github.com/forestall/forestall/scoring/outlook"
 )
@@ -44,10 +45,14 @@ func forecastLocally(cmd *cobra.Command, env *cli.Env, in *metricinput.Input, o 
 	}
 	shown := r.Forecasts[:min(len(r.Forecasts), max(len(listed), steadyRows))]
 	summary := summarize(r.Forecasts, in)
+	if r.Checked > 0 {
+		summary += fmt.Sprintf("\n\nTo measure the accuracy, %s also forecast from earlier rows.\n%s",
+			fmt.Sprint(r.Checked, " series ", cmp.Or(format.If(r.Checked == 1, "was"), "were")), metricinput.DescribeAccuracy(r.Accuracy))
+	}
 	if err := o.writePage(env, page{Summary: summary, forecasts: shown, assumptions: r.Assumptions, notForecast: r.NotForecast}); err != nil {
 		return err
 	}
-	response := &forestallpb.ListForecastsResponse{Forecasts: listed, Total: int32(len(listed))}
+	response := &forestallpb.ListForecastsResponse{Forecasts: listed, Total: int32(len(listed)), Accuracy: forecastwire.Accuracy(r.Accuracy)}
 	if env.Output == "table" {
 		err = env.Show(response, func(w io.Writer) {
 			if len(shown) > 0 {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"html/template"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/forestall/forestall/api/forestallpb"
@@ -48,6 +49,13 @@ func (p page) Cards() (all []card) {
 			c.Headline = "reaches the limit " + limitText(f, p.now)
 			c.Details = append(c.Details, fmt.Sprintf("80 %% interval: %s to %s.", minuteText(f.GetEarliest()), minuteText(f.GetLatest())),
 				fmt.Sprintf("Confidence: %.0f %%.", 100*f.GetConfidence()))
+		}
+		var risks []string
+		for _, r := range f.GetRisks() {
+			risks = append(risks, fmt.Sprintf("%.0f %% within %s", 100*r.GetProbability(), format.Count(int(r.GetWithinSeconds()/86400), "day")))
+		}
+		if risks != nil {
+			c.Details = append(c.Details, "Risk: "+strings.Join(risks, ", ")+".")
 		}
 		if plan := f.GetPlan(); plan != nil {
 			c.Details = append(c.Details, "Plan: "+plan.GetSummary())

@@ -1,4 +1,4 @@
-package outlook
+package patterns
 
 import (
 	"math"
@@ -17,9 +17,9 @@ type cleanUp struct {
 	peak, trough float64
 }
 
-// cleanUps returns the clean-ups of the last two weeks, newest first.
-func (v view) cleanUps() (found []cleanUp) {
-	all := slices.Collect(v.history.Since(v.now - 2*history.Week))
+// findCleanUps returns the clean-ups of the last two weeks, newest first.
+func (v view) findCleanUps() (found []cleanUp) {
+	all := v.history.Buckets(v.now - 2*history.Week)
 	for i := 0; i < len(all); i++ {
 		c := cleanUp{at: all[i].Start, peak: float64(all[i].High), trough: math.Inf(1)}
 		last := i
@@ -29,7 +29,7 @@ func (v view) cleanUps() (found []cleanUp) {
 			}
 			c.trough = min(c.trough, float64(all[last+1].High))
 		}
-		if c.peak < exhausted*v.limit && c.peak-c.trough >= leastHeight(c.trough, v.limit) && !v.history.Restarted(c.at, all[last].End) {
+		if c.peak < Exhausted*v.limit && c.peak-c.trough >= leastHeight(c.trough, v.limit) && !v.history.Restarted(c.at, all[last].End) {
 			found, i = append(found, c), last
 		}
 	}

@@ -1,4 +1,4 @@
-package outlook
+package patterns
 
 import (
 	"math"
@@ -32,15 +32,17 @@ type cycle struct {
 
 func (v *view) findCycles() {
 	for _, c := range []cycle{{period: history.Day, step: 10 * history.Minute, repeats: 7}, {period: history.Week, step: history.Hour, repeats: 4}} {
-		if c.fit(*v) && slices.Max(c.highs)-slices.Min(c.lows) >= leastSwing*v.limit {
+		if c.fit(*v) && c.swing() >= leastSwing*v.limit {
 			v.cycles = append(v.cycles, c)
 		}
 	}
 }
 
+func (c *cycle) swing() float64 { return slices.Max(c.highs) - slices.Min(c.lows) }
+
 // fit estimates the cycle from up to c.repeats past periods. It needs at least two.
 func (c *cycle) fit(v view) bool {
-	if v.now-v.history.Start() < 2*c.period {
+	if v.span < 2*c.period {
 		return false
 	}
 	length, anchor := int(c.period/c.step), int(anchorSpan/c.step)
@@ -54,7 +56,7 @@ func (c *cycle) fit(v view) bool {
 				lows, highs = append(lows, float64(blocks[i].Low-then.Low)), append(highs, float64(blocks[i].High-then.High))
 			}
 		}
-		if len(lows) < anchor/4 {
+		if len(lows) < int(anchorSpan/history.Hour)/2 {
 			break
 		}
 		lowShifts, highShifts = append(lowShifts, median(lows)), append(highShifts, median(highs))
@@ -116,8 +118,13 @@ func wander(blocks []history.Range, period int) float64 {
 // lowest returns the cycle's lowest expected usage between two times.
 func (c cycle) lowest(from, until int64) float64 {
 	low, n := math.Inf(1), int64(len(c.lows))
-	for at := from; at < until; at += c.step {
-		low = min(low, c.lows[((at-c.start)/c.step%n+n)%n])
+	for at, phase := from, ((from-c.start)/c.step%n+n)%n; at < until; at += c.step {
+		if c.lows[phase] < low {
+			low = c.lows[phase]
+		}
+		if phase++; phase == n {
+			phase = 0
+		}
 	}
 	return low
 }

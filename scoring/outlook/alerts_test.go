@@ -1,10 +1,10 @@
 package outlook
 
 import (
+	"math"
 	"math/rand/v2"
 	"slices"
 	"testing"
-	"time"
 )
 
 // downloads returns a usage curve that grows from 50 % by about one percent at random times,
@@ -31,7 +31,7 @@ func alerts(s shape, hours float64) (all [][2]float64, end float64) {
 	end = play(s, 120, hours, func(tr *Tracker, now int64, v float64) {
 		f, _ := tr.Forecast(now, v, limit)
 		was := firing
-		if firing = Alarming(time.Duration(f.Expected-now)*time.Second, f.Confidence, v/limit, was); firing && !was {
+		if firing = f.Alarming(now, v/limit, was); firing && !was {
 			all = append(all, [2]float64{hour(now)})
 		}
 		if firing {
@@ -82,4 +82,72 @@ func TestBriefGrowthOfAnEmptyDiskRaisesNoAlert(t *testing.T) {
 	if all, _ := alerts(s, 130); len(all) > 0 {
 		t.Errorf("alerts in hours %.1f", all)
 	}
+}
+
+func TestAlertAboutGrowthWithPausesDoesNotFlap(t *testing.T) {
+	for seed := range uint64(8) {
+		r, levels, growing := rand.New(rand.NewPCG(seed, 0)), []float64{40}, true
+		for minute := range 6000 { // it grows for about three hours at a time, and pauses for one
+			if growing && r.IntN(180) == 0 || !growing && r.IntN(60) == 0 {
+				growing = !growing
+			}
+			if levels = append(levels, levels[minute]); growing && r.IntN(20) == 0 {
+				levels[minute+1] += 1.6 * r.Float64()
+			}
+		}
+		if all, end := alerts(func(h float64) float64 { return levels[int(h*60+0.5)] }, 99); len(all) != 1 {
+			t.Errorf("seed %d: full at hour %.1f, alerts in hours %.1f", seed, end, all)
+		}
+	}
+}
+
+func TestSparseRowsOfASteadyTrendRaiseOneAlert(t *testing.T) {
+	raised, firing := 0, false
+	play(growth(50, 0, 1.4/24).plus(daily(1.5)), 6*3600, 900, func(tr *Tracker, now int64, v float64) {
+		f, _ := tr.Forecast(now, v, limit)
+		was := firing
+		if firing = f.Alarming(now, v/limit, was); firing && !was {
+			raised++
+		}
+	})
+	if raised != 1 || !firing {
+		t.Errorf("%d alerts; firing at the end: %t", raised, firing)
+	}
+}
+
+func TestOneSpikeRaisesNoAlert(t *testing.T) {
+	s := daily(2).plus(func(h float64) float64 {
+		if h >= 100 && h < 100.1 {
+			return 95
+		}
+		return 60
+	})
+	if all, _ := alerts(s, 200); len(all) > 0 {
+		t.Errorf("alerts in hours %.1f", all)
+	}
+}
+
+func TestAlertLastsThroughAQuietNight(t *testing.T) {
+	s := shape(func(h float64) float64 { // it grows only from 07:00 to 21:00
+		days, part := math.Modf(max(0, h-7*24-7) / 24)
+		return 35 + 22*(days+min(1, part*24/14))
+	})
+	if all, end := alerts(s, 300); len(all) != 1 {
+		t.Errorf("full at hour %.1f, alerts in hours %.1f", end, all)
+	}
+}
+
+// A drop widens the interval, and a wider interval makes a standby due earlier.
+func TestCleanUpDoesNotMakeAVagueForecastLikely(t *testing.T) {
+	const top = 208
+	base := stairs(1, 70, 12, 0.5)
+	s := func(h float64) float64 { return base(min(h, 200)) + max(0, min(2*(h-200), 16-33*(h-top))) }
+	play(s, 60, top+0.5, func(tr *Tracker, now int64, v float64) {
+		if hour(now) < top-2 {
+			return
+		}
+		if f, _ := tr.Forecast(now, v, limit); hour(now) > top+0.1 && f.Confidence >= Likely && f.vague(now) {
+			t.Fatalf("%.0f minutes into the clean-up: %+v", 60*(hour(now)-top), f)
+		}
+	})
 }

@@ -1,4 +1,4 @@
-package outlook
+package patterns
 
 import (
 	"cmp"
@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// exhausted is the share of the limit above which a past usage peak may have been a failure.
-	exhausted = 0.995
+	// Exhausted is the share of the limit above which a past usage peak may have been a failure.
+	Exhausted = 0.98
 	// sameTime is how far two times of day may differ and still be attributed to the same
 	// scheduled job. It allows for daylight saving time.
 	sameTime = 90 * history.Minute
@@ -36,17 +36,17 @@ type rise struct {
 
 func (r rise) height() float64 { return r.peak - r.base }
 
-// rises is a list of earlier usage peaks, highest first.
-type rises []rise
+// Rises is a list of earlier usage peaks, highest first.
+type Rises []rise
 
-// findRises measures each peak by its topographic prominence. Its base is the higher of the lowest
+// FindRises measures each peak by its topographic prominence. Its base is the higher of the lowest
 // values on the way to a higher peak before it and after it.
-func findRises(h *history.Series, limit float64) (found rises) {
-	all := slices.Collect(h.Since(0))
+func FindRises(h *history.Series, limit float64) (found Rises) {
+	all := h.Buckets(0)
 	before, after := valleys(all, 1), valleys(all, -1)
 	for i, b := range all {
 		r := rise{base: max(before[i], after[i]), peak: float64(b.High)}
-		if r.peak >= exhausted*limit || r.height() < leastHeight(r.base, limit) {
+		if r.peak >= Exhausted*limit || r.height() < leastHeight(r.base, limit) {
 			continue
 		}
 		from, until := i-1, i+1
@@ -96,18 +96,33 @@ func (r rise) covers(at int64) bool {
 	return since <= r.ended-r.began+2*sameTime
 }
 
-// asSteepAs returns the earlier peaks that grew at least a third as fast as slope. A log that
+// like returns the earlier peaks that grew at least a third as fast and as long as t. A log that
 // is rotated in time at its normal growth rate is no evidence that much faster growth is
 // harmless.
-func (r rises) asSteepAs(slope float64) rises {
-	return slices.DeleteFunc(slices.Clone(r), func(p rise) bool { return p.slope < slope/3 })
+func (r Rises) like(t trend) Rises {
+	return r.filter(func(p *rise) bool { return 3*p.slope >= t.slope && 3*float64(p.climb) >= t.lasted() })
+}
+
+func (r Rises) filter(keep func(*rise) bool) (kept Rises) {
+	for i := range r {
+		if keep(&r[i]) {
+			kept = append(kept, r[i])
+		}
+	}
+	return kept
+}
+
+// Doubt returns the probability that a rise to value within the last two hours is harmless.
+func (r Rises) Doubt(h *history.Series, now int64, value, limit float64) float64 {
+	v := view{history: h, now: now, value: value, limit: limit}
+	return r.doubt(v, v.lowest(2*history.Hour))
 }
 
 // doubt returns the probability that the current rise in usage from base is harmless. It
-// compares the rise with earlier peaks that grew for at least leastClimb seconds and then
-// receded at least half way to base. The probability falls as usage exceeds those peaks.
-func (r rises) doubt(v view, base float64, leastClimb int64) float64 {
-	alike := slices.DeleteFunc(slices.Clone(r), func(p rise) bool { return p.climb < leastClimb || p.base > (base+p.peak)/2 })
+// compares the rise with earlier peaks that receded at least half way to base. The probability
+// falls as usage exceeds those peaks.
+func (r Rises) doubt(v view, base float64) float64 {
+	alike := r.filter(func(p *rise) bool { return p.base <= (base+p.peak)/2 })
 	anyTime := !scheduled(alike)
 	if !anyTime { // the present rise began as long ago as they did
 		base = min(base, v.lowest(3*alike[0].climb))

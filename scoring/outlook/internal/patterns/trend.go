@@ -1,4 +1,4 @@
-package outlook
+package patterns
 
 import (
 	"math"
@@ -23,8 +23,12 @@ var scales = [...]struct {
 	{history.Week, 4, 13},
 }
 
-// leastRise is the minimum growth, as a share of the limit, that counts as a trend.
-const leastRise = 0.002
+const (
+	// leastRise is the minimum growth, as a share of the limit, that is projected.
+	leastRise = 0.002
+	// Growth below leastSignificance is only projected as steps.
+	leastSignificance = 2.4
+)
 
 // trend is steady growth over the latest time blocks, modelled as a random walk with drift.
 // Unlike linear regression, this model finds no trend in a single step or in usage that
@@ -35,14 +39,37 @@ type trend struct {
 	highs    bool            // it describes the highs, and otherwise the lows
 	adjusted bool            // the daily cycle was subtracted first
 
-	slope   float64 // per second, now
-	decay   float64 // rate at which the slope declines, per second
-	spread  float64 // standard deviation of the growth per block
-	reality float64 // probability that it is not chance
+	// irregular tells that it is no trend, but a rise in separate steps. Its significance is 0.
+	irregular bool
+	burst     float64 // height of irregular peaks on top of it, or 0
+
+	slope        float64 // per second, now
+	decay        float64 // rate at which the slope declines, per second
+	spread       float64 // standard deviation of the growth per block
+	significance float64 // as a normal deviate
+	course       course
 }
 
 func (t trend) steps() float64  { return float64(len(t.blocks) - 1) }
 func (t trend) lasted() float64 { return t.steps() * float64(t.size) }
+
+func (t trend) pattern() Pattern {
+	switch {
+	case t.size == 0:
+		return Peak
+	case t.irregular:
+		return Steps
+	case t.burst > 0:
+		return Bursts
+	case t.highs:
+		return Highs
+	case t.adjusted:
+		return AboveCycle
+	case collected(t.blocks):
+		return Collected
+	}
+	return Lows
+}
 
 // growth returns how much usage grows under the trend within the given number of seconds.
 func (t trend) growth(seconds float64) float64 {
@@ -62,30 +89,59 @@ func (t trend) variance(seconds float64) float64 {
 	return t.spread*t.spread*(k+k*k/t.steps()) + drift*drift
 }
 
-func (v view) trends() (all []trend) {
+// findGrowths returns the trends and the steps at each scale.
+func (v view) findGrowths(rises func() Rises) (all []trend) {
+	least := min(leastRise*v.limit, max(v.limit-v.value, 0.05*leastRise*v.limit)/10)
 	for _, s := range scales {
+		if v.span < 2*s.size {
+			break
+		}
 		blocks, end := v.history.Blocks(v.now, s.size, s.most)
+		if s.size > settling && !sparse(blocks) {
+			if t, ok := v.findSteps(blocks, s.size, least); ok {
+				all = append(all, t)
+			}
+		}
 		candidates := []trend{{blocks: blocks}, {blocks: blocks, highs: true}}
 		if s.size >= history.Hour && s.size < history.Day && len(v.cycles) > 0 && v.cycles[0].period == history.Day && v.cycles[0].repeats >= 3 {
 			candidates = append(candidates, trend{blocks: v.cycles[0].subtract(blocks, s.size, end), adjusted: true})
 		}
 		for _, t := range candidates {
-			if t.size = s.size; !t.fit(s.fewest, min(leastRise*v.limit, max(v.limit-v.value, 0.05*leastRise*v.limit)/10)) {
+			if t.size = s.size; !t.fit(s.fewest, least) || v.stalled(t) {
 				continue
 			}
 			// Require growth in the raw series too. With the daily cycle subtracted, a skipped daily
 			// peak looks like a drop, and the end of that drop looks like growth.
 			raw := blocks[len(blocks)-len(t.blocks):]
 			if !t.adjusted || float64(raw[len(raw)-1].Low-raw[0].Low) > 0.3*t.growth(t.lasted()) && !collected(raw) {
+				t.course = t.findCourse()
 				all = append(all, t)
+				if t.burst = v.burstHeight(t, rises); t.burst > 0 {
+					all = append(all, t)
+				}
 			}
 		}
 	}
 	return all
 }
 
+// sparse reports whether the samples are further apart than the blocks. The changes between such blocks
+// are mostly interpolated, and say nothing about how steady the growth is.
+func sparse(blocks []history.Range) bool {
+	known, neighbours := 0, 0
+	for i, b := range blocks {
+		if b.Known() {
+			if known++; i > 0 && blocks[i-1].Known() {
+				neighbours++
+			}
+		}
+	}
+	return 2*neighbours < known
+}
+
 // increments returns the change from each block to the next. Across a gap it is spread evenly.
-func increments(blocks []history.Range, highs bool) (all []float64) {
+func increments(blocks []history.Range, highs bool) []float64 {
+	all := make([]float64, 0, len(blocks))
 	previous, at := 0.0, -1
 	for i, b := range blocks {
 		if !b.Known() {
@@ -127,7 +183,7 @@ func (t *trend) fit(fewest int, rise float64) bool {
 			best, length, t.slope, t.spread = z, n, mean/float64(t.size), spread
 		}
 	}
-	if t.reality = 1 / (1 + math.Exp(-4*(best-3))); t.reality < leastConfidence {
+	if t.significance = best; best < leastSignificance {
 		return false
 	}
 	t.blocks = t.blocks[last-length:]
@@ -164,6 +220,7 @@ func (t *trend) bend(steps []float64) {
 // stalled reports whether previously uninterrupted growth has stopped. It also checks shorter
 // time blocks than the trend's, which show a stop sooner.
 func (v view) stalled(t trend) bool {
+	const jump = 40
 	for _, s := range scales {
 		if s.size > t.size || t.adjusted {
 			break
@@ -176,13 +233,9 @@ func (v view) stalled(t trend) bool {
 				before = i
 			}
 		}
-		pauses := 0
-		for _, d := range steps[:before] {
-			if d < least {
-				pauses++
-			}
-		}
-		if len(steps)-before >= 3 && before >= 6 && pauses == 0 {
+		// The drop after a job is no stop, so a jump rules that out as a pause does.
+		uneven := slices.ContainsFunc(steps[:before], func(d float64) bool { return d < least || d > jump*least })
+		if len(steps)-before >= 3 && before >= 6 && !uneven && !sparse(blocks) {
 			return true
 		}
 	}

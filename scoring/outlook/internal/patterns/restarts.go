@@ -1,4 +1,4 @@
-package outlook
+package patterns
 
 import "github.com/forestall/forestall/internal/series/history"
 
@@ -16,7 +16,7 @@ const (
 // the limit. The result is below 1 if earlier restarts ended the same growth well before the
 // limit, as frequent deploys end a slow leak. It returns to 1 as the process runs longer than
 // its predecessors, or as the limit comes close.
-func (v view) outlastsRestarts(f Forecast) float64 {
+func (v view) outlastsRestarts(f *Projection) float64 {
 	all := v.history.Restarts()
 	if all = all[max(0, len(all)-lifetimesJudged-1):]; len(all) < 2 {
 		return 1
@@ -28,7 +28,7 @@ func (v view) outlastsRestarts(f Forecast) float64 {
 		if lifetime <= v.now-began || v.dropAt(ended) < f.Slope*float64(lifetime)/2 {
 			continue
 		}
-		if longer++; float64(lifetime) >= earlyEnd*float64(f.Expected-began) {
+		if longer++; float64(lifetime) >= earlyEnd*float64(v.now+f.Expected-began) {
 			longEnough++
 		}
 	}
