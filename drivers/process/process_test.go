@@ -326,7 +326,9 @@ func TestMemoryRlimitKillsProcess(t *testing.T) {
 	if err != nil || o.Running != "no" || !strings.Contains(o.ReadyWhy, "exited with status 2") {
 		t.Errorf("%+v %v", o, err)
 	}
-	if b, err := os.ReadFile(filepath.Join(ref.Dir, "log", "stderr")); err != nil || !strings.Contains(string(b), "out of memory") {
+	// The Go runtime's message depends on whether the heap or its own metadata hits the limit.
+	b, err := os.ReadFile(filepath.Join(ref.Dir, "log", "stderr"))
+	if err != nil || !strings.Contains(string(b), "out of memory") && !strings.Contains(string(b), "cannot allocate memory") {
 		t.Errorf("stderr: %q %v", b, err)
 	}
 }
