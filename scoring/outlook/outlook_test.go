@@ -287,3 +287,22 @@ func BenchmarkForecast(b *testing.B) {
 		})
 	}
 }
+
+func TestOnlyGrowthToTheLimitHasADateThere(t *testing.T) {
+	for name, c := range map[string]struct {
+		shape  shape
+		likely bool
+	}{
+		"a burst fills a pool":  {func(h float64) float64 { return 20 + 80*math.Floor(h/48) }, false},
+		"a cache is kept full":  {constant(limit), false},
+		"a leak has used it up": {growth(52, 0, 1), true},
+	} {
+		tr, now := Tracker{History: new(history.Series)}, epoch+48*history.Hour
+		for at := int64(epoch); at <= now; at += history.Minute {
+			tr.History.Add(at, c.shape(hour(at)))
+		}
+		if f, _ := tr.Forecast(now, limit, limit); f.Confidence >= Likely != c.likely || f.Expected > now+15*history.Minute || f.Risks[0] != 1 {
+			t.Errorf("%s: %+v", name, f)
+		}
+	}
+}

@@ -101,12 +101,12 @@ func (p passage) explain(f *Forecast) {
 
 func (p *predictor) forecast(limit float64) Forecast {
 	f := Forecast{Horizon: min(usualHorizon, p.reach)}
-	if p.value >= limit {
-		f.Confidence, f.Earliest, f.Expected, f.Latest = f.setRisks(func(int64) float64 { return 1 }), p.now, p.now, p.now
-		return f
-	}
-	first := p.passage(limit)
+	// A series at its limit gets a date only if it has grown there. A burst or a full cache is no slow failure.
+	first := p.passage(max(limit, math.Nextafter(p.value, math.Inf(1))))
 	highest := f.setRisks(first.risk)
+	if p.value >= limit {
+		f.setRisks(func(int64) float64 { return 1 })
+	}
 	// A distant limit needs a longer horizon, or that would cut its interval short.
 	if first.risk(p.reach) >= Likely {
 		f.Horizon = max(f.Horizon, min(2*first.when(Likely, p.reach), p.reach))

@@ -117,7 +117,7 @@ func (r *Record) update(h *history.Series, p *predictor, limit float64, f Foreca
 // openTrial finds the level for each of trialRisks. It tries new records at growing distances, and
 // interpolates between them.
 func openTrial(h *history.Series, p *predictor, horizon int64, limit float64) trial {
-	const growth = 1.3
+	const growth, almostCertain = 1.3, 1 - 1e-9 // keeps the log odds finite
 	t, record := trial{At: p.now}, max(p.value, float64(h.RangeSince(0).High))
 	var before, riskBefore float64
 	for margin := leastMargin * record; margin > 0 && record+margin < limit; margin *= growth {
@@ -129,7 +129,7 @@ func openTrial(h *history.Series, p *predictor, horizon int64, limit float64) tr
 				t.Dated = max(t.Dated, uint8(i))
 			}
 		}
-		if before, riskBefore = level, risk; risk <= trialRisks[0] {
+		if before, riskBefore = level, min(risk, almostCertain); risk <= trialRisks[0] {
 			break
 		}
 	}

@@ -89,7 +89,8 @@ func vary(s Series, r *rand.Rand) Series {
 
 // addExamples takes examples from s, or from a sparse export of it. Many are from its start, where the
 // history is short, and most from times when it has just risen. The choice must not depend on what
-// follows, or the probabilities would be biased. An outcome is known only until the next of the events,
+// follows, or the probabilities would be biased. The events of a generated series are the exception. Extra
+// examples follow each, which favours growth that continues. An outcome is known only until the next one,
 // because generated series begin to leak much more often than real ones.
 func addExamples(e *outlook.Examples, s Series, events []event, r *rand.Rand) {
 	g := generator{Rand: r}
