@@ -62,7 +62,7 @@ func TestTutorials(t *testing.T) {
 	follow("tutorials/first-forecast",
 		`group leaky is ready`,
 		`shop ok`,
-		`leaky-1 .* steady`,
+		`leaky-1 .* too new to tell`,
 		`(?s)leaky-1 on \S+ memory data .* limit in .*Plan: alert only`,
 		`leaky-1: score .* cause host`,
 		`group leaky deleted`)
