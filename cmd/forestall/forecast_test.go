@@ -64,7 +64,7 @@ func TestForecastAndBacktestReadCommonExports(t *testing.T) {
 		expectOutput(t, "backtest --timeline --out scores --data "+input, 0, ` alert `)
 	}
 	expectOutput(t, "forecast --data hosts.csv", 1, `^Nothing was forecast.*Not forecast \(2 series\).*--limit.*web on hosts.*db on hosts`)
-	expectOutput(t, "forecast --data hosts.csv --limit db=1000 -o json", 0, `"forecasts": \[\],.*"not_forecast": \[.*"series": "web"`)
+	expectOutput(t, "forecast --data hosts.csv --limit db=1000 -o json", 0, `"forecasts": \[\],\s*"models": \[\],\s*"not_forecast": \[.*"series": "web"`)
 	expectOutput(t, "backtest --timeline --out scores --data hosts.csv", 0, `us\n\nNothing was forecast against a limit.*web on hosts`)
 	expectOutput(t, "backtest --timeline --out scores --data hosts.csv --limit db=1000", 0, `No alert, standby or move for the 1 metric with a forecast.*Not forecast.*web on hosts`)
 	expectOutput(t, "forecast --data hosts.csv --limit disk=1", 1, `no metric matches "disk"`)
