@@ -16,7 +16,7 @@ func minDuration(name string) time.Duration {
 	case noStandbyReady, writesWait:
 		return evidence.TTL
 	case failureNotAverted:
-		return evidence.TTL
+		return 15 * time.Second // a pool that fills looks like a leak until it levels off
 	case nodeAtRisk, seriesMissing, instanceUnhealthy:
 		return 30 * time.Second
 	case probeInconclusive, "DatacenterUnreachable", "FederationLeaderLost":

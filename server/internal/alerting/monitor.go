@@ -116,7 +116,7 @@ func (m *Monitor) scan(now time.Time) {
 	servers := m.cfg.Servers()
 	current := ruleInput{
 		state: s, view: v, decisions: decisions, routes: m.cfg.Evidence.RouteFaults(now), clocks: servers.Clocks, leader: servers.Leader,
-		quorumAtRisk: servers.QuorumAtRisk, host: m.cfg.Evidence.Host, flush: m.cfg.Evidence.Flush, confirmed: m.cfg.Evidence.Confirmed, now: now,
+		quorumAtRisk: servers.QuorumAtRisk, host: m.cfg.Evidence.Host, flush: m.cfg.Evidence.Flush, confirmed: m.cfg.Evidence.Confirmed, held: m.pendingSince, now: now,
 	}.alerts()
 	if time.Since(m.cfg.Since) < resolveDelay {
 		m.pendingSince = continueFiring(m.pendingSince, s.Alerts())

@@ -62,7 +62,8 @@ func (in ruleInput) predictionAlerts() (out []forestall.Alert) {
 // is running or recommended. It returns "" if there is none.
 func (in ruleInput) notAverted(d forestall.Decision) string {
 	helps := func(k forestall.OperationKind) bool { return needsAttention(k) || isMove(k) }
-	if d.Class == "steady" || d.Class == scheduler.ClassRemedyWait || helps(d.Operation) || helps(forestall.OperationKind(strings.TrimPrefix(d.Class, "recommend-"))) {
+	_, held := in.held[forestall.Alert{Name: failureNotAverted, Group: d.Group}.Key()]
+	if d.Class == "steady" && !held || d.Class == scheduler.ClassRemedyWait || helps(d.Operation) || helps(forestall.OperationKind(strings.TrimPrefix(d.Class, "recommend-"))) {
 		return ""
 	}
 	g, ok := in.state.Group(d.Group)
@@ -71,7 +72,9 @@ func (in ruleInput) notAverted(d forestall.Decision) string {
 	}
 	policy := g.Spec.WithDefaults().Policy
 	threshold := policy.Activate
-	if d.Class == "too-late" || in.isFiring(failureNotAverted, g) {
+	if held || in.isFiring(failureNotAverted, g) {
+		threshold = policy.Clear
+	} else if d.Class == "too-late" {
 		threshold = policy.PreProvision
 	}
 	for _, r := range in.state.ResourcesOf(d.Group) {

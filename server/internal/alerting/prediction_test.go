@@ -33,3 +33,31 @@ func TestFailureNotAvertedAlert(t *testing.T) {
 		}
 	}
 }
+
+func TestFailureNotAvertedNeedsALastingRiskAndDoesNotFlap(t *testing.T) {
+	for name, tt := range map[string]struct {
+		scores []int // each lasts 7 s
+		alerts int
+	}{
+		"a pool fills and levels off": {[]int{860, 100, 100, 100}, 0},
+		"a leak with a noisy slope":   {[]int{830, 600, 380, 850, 700, 380, 950}, 1},
+	} {
+		in := ruleInput{state: statetest.Build(t, statetest.Serving()...), now: statetest.Noon}
+		var firing []forestall.Alert
+		raised := 0
+		for second := range 7 * len(tt.scores) {
+			score, class := tt.scores[second/7], "workload"
+			if score < 400 {
+				class = "steady"
+			}
+			in.now, in.decisions = in.now.Add(time.Second), []forestall.Decision{{Group: "shop", Class: class}}
+			in.view.Scores = map[forestall.ResourceID]scheduler.Score{"shop-1": {Permille: score, Cause: forestall.CauseWorkload, At: in.now}}
+			before := len(firing)
+			firing, in.held = sustained(in.predictionAlerts(), in.held, in.now, func(forestall.Alert) time.Duration { return 0 })
+			raised += max(0, len(firing)-before)
+		}
+		if raised != tt.alerts {
+			t.Errorf("%s: %d alerts, want %d", name, raised, tt.alerts)
+		}
+	}
+}

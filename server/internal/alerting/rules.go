@@ -38,6 +38,7 @@ type ruleInput struct {
 	host         func(forestall.NodeID, time.Time) *forestall.HostReport
 	flush        func(forestall.ResourceID) evidence.Flush // nil if no progress is known
 	confirmed    func(forestall.ResourceID) time.Time      // likewise
+	held         map[string]time.Time                      // the conditions that held in the last scan, by alert key
 	now          time.Time
 }
 
