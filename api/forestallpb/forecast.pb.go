@@ -197,6 +197,7 @@ type SeriesForecast struct {
 	SeedingError   string                 `protobuf:"bytes,21,opt,name=seeding_error,json=seedingError,proto3" json:"seeding_error,omitempty"`        // why the history could not be seeded from Prometheus
 	Risks          []*ForecastRisk        `protobuf:"bytes,22,rep,name=risks,proto3" json:"risks,omitempty"`                                          // within 1, 3 and 14 days, as far as the horizon reaches
 	HorizonSeconds uint32                 `protobuf:"varint,23,opt,name=horizon_seconds,json=horizonSeconds,proto3" json:"horizon_seconds,omitempty"` // how far ahead the forecast looks; 0 if the history is too short
+	GrowthSeconds  uint32                 `protobuf:"varint,24,opt,name=growth_seconds,json=growthSeconds,proto3" json:"growth_seconds,omitempty"`    // how long the growth has lasted
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -388,6 +389,13 @@ func (x *SeriesForecast) GetRisks() []*ForecastRisk {
 func (x *SeriesForecast) GetHorizonSeconds() uint32 {
 	if x != nil {
 		return x.HorizonSeconds
+	}
+	return 0
+}
+
+func (x *SeriesForecast) GetGrowthSeconds() uint32 {
+	if x != nil {
+		return x.GrowthSeconds
 	}
 	return 0
 }
@@ -1074,7 +1082,7 @@ const file_forestall_v1_forecast_proto_rawDesc = "" +
 	"\tforecasts\x18\x01 \x03(\v2\x1c.forestall.v1.SeriesForecastR\tforecasts\x12\x14\n" +
 	"\x05total\x18\x02 \x01(\x05R\x05total\x123\n" +
 	"\x06models\x18\x03 \x03(\v2\x1b.forestall.v1.ForecastModelR\x06models\x12:\n" +
-	"\baccuracy\x18\x04 \x01(\v2\x1e.forestall.v1.ForecastAccuracyR\baccuracy\"\xd0\x06\n" +
+	"\baccuracy\x18\x04 \x01(\v2\x1e.forestall.v1.ForecastAccuracyR\baccuracy\"\xf7\x06\n" +
 	"\x0eSeriesForecast\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\tR\x05group\x12\x1a\n" +
@@ -1102,7 +1110,8 @@ const file_forestall_v1_forecast_proto_rawDesc = "" +
 	"\x0eperiod_seconds\x18\x14 \x01(\rR\rperiodSeconds\x12#\n" +
 	"\rseeding_error\x18\x15 \x01(\tR\fseedingError\x120\n" +
 	"\x05risks\x18\x16 \x03(\v2\x1a.forestall.v1.ForecastRiskR\x05risks\x12'\n" +
-	"\x0fhorizon_seconds\x18\x17 \x01(\rR\x0ehorizonSeconds\"W\n" +
+	"\x0fhorizon_seconds\x18\x17 \x01(\rR\x0ehorizonSeconds\x12%\n" +
+	"\x0egrowth_seconds\x18\x18 \x01(\rR\rgrowthSeconds\"W\n" +
 	"\fForecastRisk\x12%\n" +
 	"\x0ewithin_seconds\x18\x01 \x01(\rR\rwithinSeconds\x12 \n" +
 	"\vprobability\x18\x02 \x01(\x01R\vprobability\"\x8c\x02\n" +

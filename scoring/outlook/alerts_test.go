@@ -5,6 +5,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+
+	"github.com/forestall/forestall/internal/series/history"
 )
 
 // downloads returns a usage curve that grows from 50 % by about one percent at random times,
@@ -150,4 +152,25 @@ func TestCleanUpDoesNotMakeAVagueForecastLikely(t *testing.T) {
 			t.Fatalf("%.0f minutes into the clean-up: %+v", 60*(hour(now)-top), f)
 		}
 	})
+}
+
+func TestWeeklyRotationIsNoGrowthInSteps(t *testing.T) {
+	play(growth(66, 0, 0.003).plus(rotation(168, 13)), 600, 4*168, func(tr *Tracker, now int64, v float64) {
+		if hour(now) < 3*168 {
+			return
+		}
+		if f, _ := tr.Forecast(now, v, limit); f.Confidence >= Likely && f.Expected < now+8*history.Week {
+			t.Fatalf("hour %.0f: %+v", hour(now), f)
+		}
+	})
+}
+
+func TestBackupsThatNoLongerExpireAlertDaysAhead(t *testing.T) {
+	s := shape(func(h float64) float64 { // a full backup each week, and a small one each day
+		days := math.Floor(max(0, h-500) / 24)
+		return 37 + 0.45*days + 9.2*math.Floor((days+3)/7)
+	})
+	if all, end := alerts(s, 1500); len(all) == 0 || all[len(all)-1][0] > end-8*24 {
+		t.Errorf("full at hour %.0f, alerts in hours %.0f", end, all)
+	}
 }

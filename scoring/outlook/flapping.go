@@ -48,15 +48,16 @@ func (c *confirmed) bridge(f Forecast, now moment, h *history.Series) Forecast {
 // often looks like growth for a moment, and a clean-up in progress like uneven growth.
 const vagueFor = history.Hour
 
-// debounce returns f, but with the least confidence while it is vague and new. It has no effect on the
-// first forecast of a history, and on one after a gap.
+// debounce returns f, but with the least confidence while it is new, and vague or barely likely. It has
+// no effect on the first forecast of a history, and on one after a gap.
 func (t *Tracker) debounce(f Forecast, now int64) Forecast {
+	weak := f.vague(now) || f.Confidence < 0.5 && f.Earliest-now > 6*vagueFor
 	switch {
 	case f.Confidence == 0, f.Confidence < Likely && now < t.unlikelyAt+vagueFor:
 		t.unlikelyAt = now
-	case now < t.unlikelyAt, now > t.unlikelyAt && !f.vague(now):
+	case now < t.unlikelyAt, now > t.unlikelyAt && !weak:
 		t.unlikelyAt = 0
-	case now < t.unlikelyAt+vagueFor && f.vague(now):
+	case now < t.unlikelyAt+vagueFor && weak:
 		f.Confidence = leastConfidence
 	}
 	return f

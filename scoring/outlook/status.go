@@ -1,6 +1,7 @@
 package outlook
 
 import (
+	"slices"
 	"time"
 
 	"github.com/forestall/forestall/internal/series/history"
@@ -31,17 +32,20 @@ func (f *Forecast) vague(now int64) bool {
 	return 2*(f.Earliest-now) < left && left > 15*history.Minute
 }
 
+// longestDrift is how long usage is assumed to rise by chance at most.
+const longestDrift = 2 * history.Week
+
 // Alarming reports whether the forecast should raise an alert at time now. used is the series' share of
 // its limit. A closer limit needs less confidence once half of it is used. A vague date needs more,
-// because it mostly comes from usage that drifts. An alert that is firing needs little, so that it does
+// unless the growth is too old to be drift. An alert that is firing needs little, so that it does
 // not flap.
 func (f *Forecast) Alarming(now int64, used float64, firing bool) bool {
 	left := f.Expected - now
 	if firing {
-		return left <= 3*history.Week && f.Confidence >= leastConfidence
+		return f.Confidence >= leastConfidence && (left <= 3*history.Week || slices.Max(f.Risks[:]) >= leastConfidence)
 	}
 	soon, later := Likely, 0.6
-	if f.vague(now) {
+	if f.vague(now) && f.Lasted < longestDrift {
 		soon, later = 0.7, 0.9
 	}
 	return left <= 30*history.Hour && f.Confidence >= soon && used >= 0.5 || left <= usualHorizon && f.Confidence >= later

@@ -14,7 +14,7 @@ import (
 
 // SetForecast sets the risks, the confidence and the dates of m.
 func SetForecast(m *forestallpb.SeriesForecast, f outlook.Forecast) {
-	m.Confidence, m.PeriodSeconds, m.HorizonSeconds = f.Confidence, uint32(f.Period), uint32(f.Horizon)
+	m.Confidence, m.PeriodSeconds, m.HorizonSeconds, m.GrowthSeconds = f.Confidence, uint32(f.Period), uint32(f.Horizon), uint32(f.Lasted)
 	for i, within := range outlook.RiskHorizons {
 		if within <= f.Horizon {
 			m.Risks = append(m.Risks, &forestallpb.ForecastRisk{WithinSeconds: uint32(within), Probability: math.Round(1000*f.Risks[i]) / 1000})

@@ -126,7 +126,10 @@ func (m *Monitor) conditions(s fsm.State, all []*forestallpb.SeriesForecast, now
 				fmt.Sprintf("%s of %s is at %.1f %% of its limit: %s", f.GetSeries(), owner, 100*f.GetValue()/f.GetLimit(), f.GetReason())))
 		}
 		left, used := f.GetExpected().AsTime().Sub(now), f.GetValue()/f.GetLimit()
-		dated := outlook.Forecast{Earliest: f.GetEarliest().GetSeconds(), Expected: f.GetExpected().GetSeconds(), Confidence: f.GetConfidence()}
+		dated := outlook.Forecast{Earliest: f.GetEarliest().GetSeconds(), Expected: f.GetExpected().GetSeconds(), Confidence: f.GetConfidence(), Lasted: int64(f.GetGrowthSeconds())}
+		for i, r := range f.GetRisks()[:min(len(f.GetRisks()), len(dated.Risks))] {
+			dated.Risks[i] = r.GetProbability()
+		}
 		if f.GetExpected() == nil || !dated.Alarming(now.Unix(), used, firing(AlertForecast)) {
 			continue
 		}

@@ -117,7 +117,12 @@ func (g *generator) wander(size float64) {
 
 // load returns a daily curve between 0 and about 1, which may be lower at weekends.
 func (g *generator) load() func(hour float64) float64 {
-	sharp, weekend, spread, shift := g.magnitude(0.5, 8), min(1, g.between(0, 2)), g.magnitude(0.01, 0.3), g.between(0, week)
+	return g.days(g.magnitude(0.5, 8), min(1, g.between(0, 2)), g.between(0, week))
+}
+
+// days returns a daily curve, which is a sine wave at a sharpness of 0.5. The week begins at hour -shift.
+func (g *generator) days(sharp, weekend, shift float64) func(hour float64) float64 {
+	spread := g.magnitude(0.01, 0.3)
 	size, today := 1.0, -1.0
 	return func(h float64) float64 {
 		n, part := math.Modf((h + shift) / day)
@@ -127,6 +132,27 @@ func (g *generator) load() func(hour float64) float64 {
 			}
 		}
 		return size * ramp(0.5-sharp*math.Cos(2*math.Pi*part))
+	}
+}
+
+// visitors makes most of the usage proportional to the load, which may be lower all weekend, grow, or
+// jump to another level.
+func (g *generator) visitors() {
+	weekend, shift := min(1, g.between(0.4, 1.3)), g.between(0, week)
+	load, night, fixed := g.days(g.magnitude(0.4, 1.2), 1, shift-g.between(0, 4)), g.between(0.1, 0.7), g.magnitude(0.005, 0.5)
+	rate, jump, at := 0.0, 1.0, g.between(0, g.hours())
+	if g.chance(0.5) {
+		rate = g.magnitude(0.2, 1.5) / max(3*week, g.hours())
+	} else if g.chance(0.7) {
+		jump, g.events = g.magnitude(1.2, 4), append(g.events, event{at, 3 * day, 8})
+	}
+	for i := range g.values {
+		h := float64(i) * g.step
+		size := (1 + rate*h) * (1 + (jump-1)*ramp((h-at)/g.step))
+		if math.Mod(h+shift, week) >= 5*day {
+			size *= weekend
+		}
+		g.values[i] *= fixed + size*(night+(1-night)*load(h))
 	}
 }
 
@@ -236,9 +262,13 @@ func (g *generator) resets() {
 func (g *generator) leak() {
 	lasts := g.magnitude(max(0.75, 12*g.step), g.hours())
 	from := g.between(-lasts/4, g.hours()-lasts/4)
-	size, bend := g.magnitude(10, 120), 1.0
-	if g.chance(0.35) {
-		bend = g.magnitude(0.55, 2.5)
+	size, pace := g.magnitude(10, 120), func(float64) float64 { return 1 } // of the share of the time that has passed
+	if g.chance(0.3) {
+		bend := g.magnitude(0.55, 2.5)
+		pace = func(share float64) float64 { return bend * math.Pow(share, bend-1) }
+	} else if g.chance(0.1) {
+		k := g.between(1, 3.5)
+		pace = func(share float64) float64 { return k * math.Exp(k*min(share, 1.6)) / math.Expm1(k) }
 	}
 	grow, x := g.growth(size/lasts, lasts*g.magnitude(0.3, 1)), 0.0
 	warmUp, end, seen := g.chance(0.12), math.Inf(1), lasts
@@ -253,7 +283,7 @@ func (g *generator) leak() {
 		case warmUp:
 			return -size / 2 * math.Expm1(-4*age/seen)
 		case age < lasts:
-			x += grow(from+age) * bend * math.Pow((age+g.step)/seen, bend-1)
+			x += grow(from+age) * pace((age+g.step)/seen)
 		}
 		return x
 	})
@@ -363,6 +393,10 @@ func generate(kind outlook.Kind, r *rand.Rand) (s Series, _ []event) {
 	t, base := tendencies[kind], g.magnitude(8, 150)
 	g.addAll(func(float64) float64 { return base })
 	leaks := 0.6
+	if g.chance(0.03 + t.load/3) {
+		g.visitors()
+		t.wander, t.load, t.jobs, t.resets, t.garbage, leaks = t.wander/3, 0, t.jobs/3, t.resets/4, 0, 0.3
+	}
 	if g.chance(0.4) { // many series have only one or two behaviours
 		t.wander, t.load, t.spikes, t.resets, t.steps, t.trend, leaks = t.wander/3, t.load/2, t.spikes/4, t.resets/2, t.steps/4, t.trend/2, 0.35
 		if g.chance(0.8 * t.jobs) {

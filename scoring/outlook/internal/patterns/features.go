@@ -8,7 +8,7 @@ import (
 )
 
 // Width is the number of features.
-const Width = 45
+const Width = 48
 
 // Offset is added to a time in seconds before its logarithm is taken.
 const Offset = 5 * 60
@@ -49,6 +49,32 @@ func (v view) findDays() (d days) {
 	d.usual = median(highs[len(highs)/2:])
 	d.rise = d.usual - median(highs[:len(highs)/2])
 	return d
+}
+
+// hours has the range of each hour of the last eight days.
+type hours []history.Range
+
+func (v view) findHours() hours {
+	blocks, _ := v.history.Blocks(v.now, history.Hour, 8*24)
+	return blocks
+}
+
+// usualShare returns how much of the rise in the last seconds is usual for the time of day. It compares
+// ratios, because the load keeps its daily shape when it grows, or returns after a weekend.
+func (h hours) usualShare(seconds float64) float64 {
+	const shortest, longest = 3, 8 // hours
+	n := max(shortest, min(longest, int(seconds)/int(history.Hour)))
+	rise := func(i int) float64 { return math.Log(float64((h[i].Low + h[i].High) / (h[i-n].Low + h[i-n].High))) }
+	var earlier []float64
+	for i := len(h) - 25; i >= n; i -= 24 {
+		if r := rise(i); !math.IsNaN(r) {
+			earlier = append(earlier, r)
+		}
+	}
+	if now := rise(len(h) - 1); len(earlier) > 0 && now > 0 && seconds < float64(2*history.Day) {
+		return max(0, median(earlier)/now)
+	}
+	return 0
 }
 
 func flag(set bool) float64 {
@@ -102,10 +128,13 @@ func (s *Summary) describe(p *Projection, v view, t trend) {
 			peak = max(peak, float64(b.High)+t.slope*float64(t.size)*max(0, t.steps()-float64(i)-0.5))
 		}
 	}
-	add(t.significance/3, t.decay*t.lasted(),
+	add(t.significance/3, max(0, t.decay*t.lasted()), min(0, t.decay*t.lasted()),
 		(left-LogTime(t.lasted()))/1.5, math.Log(t.lasted()/float64(history.Day))/2, math.Log(t.steps())-2.3,
 		math.Log(k.steps)-1.5, math.Log(k.spurts), 3*k.loss/k.gain, math.Log(k.loss/k.gain+0.003)/3+1, 1.5*(k.late-1), k.latest-1, math.Log1p(k.pause*k.steps/t.steps()),
 		math.Log(free/grown)/1.5, math.Log((t.usualSwing()+floor/4)/k.gain)/2+1, way(peak), math.Log((v.settled-v.lowest(history.Hour)+floor/4)/k.gain)/2+1)
+
+	usual := s.hours().usualShare(t.lasted())
+	add(2*usual, 2*max(0, 1-3*math.Abs(usual-1)))
 
 	// Earlier rises that ended without a failure
 	all := s.rises()
@@ -119,7 +148,7 @@ func (s *Summary) describe(p *Projection, v view, t trend) {
 	}
 	for _, ago := range []int64{history.Day, history.Week} {
 		if then, _ := v.history.Blocks(v.now-ago, history.Hour, 1); then[0].Known() {
-			add(math.Asinh((v.settled-float64(then[0].Low))/(t.slope*min(t.lasted(), float64(ago)))) - 0.5)
+			add(math.Asinh((v.lowest(settling)-float64(then[0].Low))/(t.slope*min(t.lasted(), float64(ago)))) - 0.5)
 		} else {
 			add(0)
 		}

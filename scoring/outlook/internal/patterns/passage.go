@@ -62,6 +62,9 @@ func (v view) follow(t trend) (Projection, bool) {
 	case len(v.cycles) == 0 || !t.adjusted && t.size < history.Day: // the growth may be part of the cycle
 		return v.passage(t, flat(low+t.usualSwing()))
 	}
+	if t.size >= history.Day {
+		t = t.atPeaks()
+	}
 	earliest := Projection{Expected: Farthest}
 	for _, c := range v.cycles {
 		if p, ok := v.passage(t, c.peaks(v, t.slope)); ok && p.Expected < earliest.Expected {
@@ -69,6 +72,17 @@ func (v view) follow(t trend) (Projection, bool) {
 		}
 	}
 	return earliest, earliest.Expected < Farthest
+}
+
+// atPeaks returns a trend of the lows with the slope that it has at the peaks. If the load grows, these
+// rise faster, up to in proportion to their height.
+func (t trend) atPeaks() trend {
+	last := t.blocks[len(t.blocks)-1]
+	factor := min(median(increments(t.blocks, true))/median(increments(t.blocks, false)), float64(last.High/last.Low))
+	if factor > 1.5 && !math.IsInf(factor, 0) {
+		t.slope, t.spread = factor*t.slope, factor*t.spread
+	}
+	return t
 }
 
 // collected reports whether usage looks like a garbage-collected heap: the blocks' minima rise

@@ -57,6 +57,7 @@ type Summary struct {
 	rises    func() Rises
 	cleanUps func() []cleanUp
 	days     func() days
+	hours    func() hours
 }
 
 // Summarize finds the patterns of a history that includes the current value. The limit tells which
@@ -64,7 +65,7 @@ type Summary struct {
 func Summarize(h *history.Series, now int64, value, limit float64) *Summary {
 	s := &Summary{view: view{history: h, now: now, span: now - h.Start(), value: value, limit: limit}}
 	s.rises = sync.OnceValue(func() Rises { return FindRises(h, limit) })
-	s.cleanUps, s.days = sync.OnceValue(s.findCleanUps), sync.OnceValue(s.findDays)
+	s.cleanUps, s.days, s.hours = sync.OnceValue(s.findCleanUps), sync.OnceValue(s.findDays), sync.OnceValue(s.findHours)
 	s.settled = s.lowest(s.settlingTime())
 	s.findCycles()
 	s.growths = s.findGrowths(s.rises)

@@ -8,7 +8,7 @@ import (
 )
 
 // Usage must stay at a level for a time between these for that to count as a step.
-const settling, longestSettling = 10 * history.Minute, 12 * history.Hour
+const settling, longestSettling = 10 * history.Minute, history.Day
 
 // settlingTime returns how long the latest rise must last to count as a step. That is longer than
 // earlier peaks of its height have lasted.
@@ -43,6 +43,10 @@ func (v view) findSteps(blocks []history.Range, size int64, least float64) (tren
 		}
 	}
 	level := min(v.settled, v.lowest(size/8))
+	if size > history.Day { // what has not lasted a week may be undone each week; the daily blocks show it
+		level = min(level, float64(blocks[last].Low))
+	}
+	from += lastReset(blocks[from:], level)
 	rise := level - float64(blocks[from].Low)
 	if from == last || rise < least || !blocks[last].Known() {
 		return trend{}, false
@@ -58,12 +62,26 @@ func (v view) findSteps(blocks []history.Range, size int64, least float64) (tren
 	if t.course = t.findCourse(); !(t.course.spurts >= fewestSpurts) || t.course.loss > mostUndone*t.course.gain {
 		return trend{}, false
 	}
-	t.slope = rise / t.lasted()
+	if t.slope = rise / t.lasted(); t.usualSwing() > 2*rise { // the lows of such blocks differ by chance
+		return trend{}, false
+	}
 	for _, d := range increments(t.blocks, false) {
 		t.spread += (d - rise/t.steps()) * (d - rise/t.steps()) / t.steps()
 	}
 	t.spread = math.Sqrt(t.spread)
 	return t, true
+}
+
+// lastReset returns the last block in which most of the way from the first one to level was undone, or 0.
+func lastReset(blocks []history.Range, level float64) (at int) {
+	base := blocks[0].Low
+	rise := float32(level) - base
+	for i, b := range blocks[1:] {
+		if before := blocks[i]; before.Known() && b.Low < base+rise/3 && before.Low > b.Low+rise/2 {
+			at = i + 1
+		}
+	}
+	return at
 }
 
 // course describes how growth is spread over its blocks.

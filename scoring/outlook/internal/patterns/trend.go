@@ -4,6 +4,8 @@ import (
 	"math"
 	"slices"
 
+	"gonum.org/v1/gonum/floats"
+
 	"github.com/forestall/forestall/internal/series/history"
 )
 
@@ -28,6 +30,8 @@ const (
 	leastRise = 0.002
 	// Growth below leastSignificance is only projected as steps.
 	leastSignificance = 2.4
+	// There are few weeks to go by, and quiet weekends hide their growth at all shorter scales.
+	leastWeeklySignificance = 1.6
 )
 
 // trend is steady growth over the latest time blocks, modelled as a random walk with drift.
@@ -44,7 +48,7 @@ type trend struct {
 	burst     float64 // height of irregular peaks on top of it, or 0
 
 	slope        float64 // per second, now
-	decay        float64 // rate at which the slope declines, per second
+	decay        float64 // rate at which the slope declines, per second; negative if it rises
 	spread       float64 // standard deviation of the growth per block
 	significance float64 // as a normal deviate
 	course       course
@@ -73,7 +77,7 @@ func (t trend) pattern() Pattern {
 
 // growth returns how much usage grows under the trend within the given number of seconds.
 func (t trend) growth(seconds float64) float64 {
-	if t.decay > 0 {
+	if t.decay != 0 {
 		return -t.slope * math.Expm1(-t.decay*seconds) / t.decay
 	}
 	return t.slope * seconds
@@ -86,6 +90,9 @@ func (t trend) variance(seconds float64) float64 {
 		return 0
 	}
 	k, drift := seconds/float64(t.size), 0.1*t.growth(seconds)
+	if t.highs && t.size >= history.Day { // the height of the next peak is uncertain, however close it is
+		k = max(k, 0.5)
+	}
 	return t.spread*t.spread*(k+k*k/t.steps()) + drift*drift
 }
 
@@ -122,7 +129,23 @@ func (v view) findGrowths(rises func() Rises) (all []trend) {
 			}
 		}
 	}
+	shareDecay(all)
 	return all
+}
+
+// shareDecay gives the decay of growth that has clearly slowed to the shorter trends at its end, in which
+// noise hides it.
+func shareDecay(all []trend) {
+	for _, long := range all {
+		if long.decay*long.lasted() < 1.5 {
+			continue
+		}
+		for i, t := range all {
+			if t.decay == 0 && !t.irregular && t.adjusted == long.adjusted && t.size < long.size && t.slope < 2*long.slope {
+				all[i].decay = long.decay
+			}
+		}
+	}
 }
 
 // sparse reports whether the samples are further apart than the blocks. The changes between such blocks
@@ -183,7 +206,7 @@ func (t *trend) fit(fewest int, rise float64) bool {
 			best, length, t.slope, t.spread = z, n, mean/float64(t.size), spread
 		}
 	}
-	if t.significance = best; best < leastSignificance {
+	if t.significance = best; best < leastWeeklySignificance || best < leastSignificance && t.size < history.Week {
 		return false
 	}
 	t.blocks = t.blocks[last-length:]
@@ -198,7 +221,7 @@ func normalDeviate(t, freedom float64) float64 {
 
 // bend adjusts the trend's slope if the growth rate in the second half of steps differs from
 // that in the first. Slowing growth is modelled as decaying, because a cache levels off as it
-// fills.
+// fills. Growth that keeps accelerating is modelled as exponential.
 func (t *trend) bend(steps []float64) {
 	half := len(steps) / 2
 	var early, late, noise float64
@@ -211,10 +234,20 @@ func (t *trend) bend(steps []float64) {
 	if half < 2 || math.Abs(late-early) < math.Max(2*math.Sqrt(2*noise/float64(half)), 0.1*early) {
 		return
 	}
-	if t.slope = late / float64(t.size); late > 0 && late < early {
+	if t.slope = late / float64(t.size); late > 0 && late < early || early > 0 && accelerates(steps, late/early) {
 		t.decay = math.Log(early/late) / float64(int64(len(steps)-half)*t.size)
 		t.slope *= math.Exp(-t.decay * float64(int64(half)*t.size) / 2)
 	}
+}
+
+// accelerates reports whether the growth rate has risen from each third of steps to the next, and not
+// just once. ratio is that of the rates in the two halves.
+func accelerates(steps []float64, ratio float64) bool {
+	n := len(steps)
+	mean := func(part []float64) float64 { return floats.Sum(part) / float64(len(part)) }
+	first, second, third := mean(steps[:n/3]), mean(steps[n/3:n-n/3]), mean(steps[n-n/3:])
+	least := math.Pow(ratio, 0.4) // exponential growth has a power of 2/3
+	return ratio > 1 && first > 0 && second > least*first && third > least*second
 }
 
 // stalled reports whether previously uninterrupted growth has stopped. It also checks shorter
