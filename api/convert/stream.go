@@ -200,7 +200,7 @@ func RouterStatus(s forestall.RouterStatus) *forestallpb.RouterStatus {
 		Group: string(s.Group), Version: s.Version, Waiting: int32(s.Waiting), Error: s.Error, Unchecked: s.Unchecked, Asked: s.Asked,
 		Reads: all(s.Reads, readStatus), ReadError: s.ReadError,
 		Endpoints: all(s.Endpoints, func(e forestall.EndpointStatus) *forestallpb.EndpointStatus {
-			return &forestallpb.EndpointStatus{Resource: string(e.Resource), Open: int32(e.Open), Held: int32(e.Held), Cut: int32(e.Cut), Total: e.Total, Failed: e.Failed, Errors: e.Errors, Served: e.Served, LongestWait: Duration(e.LongestWait), Bytes: e.Bytes, Lost: e.Lost, Why: e.Why, Copies: copies(e.Copies)}
+			return &forestallpb.EndpointStatus{Resource: string(e.Resource), Open: int32(e.Open), Held: int32(e.Held), Cut: int32(e.Cut), Total: e.Total, Failed: e.Failed, Errors: e.Errors, Served: e.Served, Latency: latency(e.Latency), LongestWait: Duration(e.LongestWait), Bytes: e.Bytes, Lost: e.Lost, Why: e.Why, Copies: copies(e.Copies)}
 		}),
 	}
 }
@@ -213,10 +213,25 @@ func FromRouterStatus(s *forestallpb.RouterStatus) forestall.RouterStatus {
 		Endpoints: all(s.GetEndpoints(), func(e *forestallpb.EndpointStatus) forestall.EndpointStatus {
 			return forestall.EndpointStatus{
 				Resource: forestall.ResourceID(e.GetResource()), Open: int(e.GetOpen()), Held: int(e.GetHeld()), Cut: int(e.GetCut()), Total: e.GetTotal(), Failed: e.GetFailed(), Bytes: e.GetBytes(),
-				Errors: e.GetErrors(), Served: e.GetServed(), LongestWait: forestall.Duration(e.GetLongestWait().AsDuration()), Lost: e.GetLost(), Why: e.GetWhy(), Copies: fromCopies(e.GetCopies()),
+				Errors: e.GetErrors(), Served: e.GetServed(), Latency: fromLatency(e.GetLatency()), LongestWait: forestall.Duration(e.GetLongestWait().AsDuration()), Lost: e.GetLost(), Why: e.GetWhy(), Copies: fromCopies(e.GetCopies()),
 			}
 		}),
 	}
+}
+
+// latency omits the empty entries at the end.
+func latency(c forestall.LatencyCounts) []uint64 {
+	for n := len(c); n > 0; n-- {
+		if c[n-1] > 0 {
+			return c[:n]
+		}
+	}
+	return nil
+}
+
+func fromLatency(counts []uint64) (c forestall.LatencyCounts) {
+	copy(c[:], counts)
+	return c
 }
 
 func copies(c *forestall.MirrorStats) *forestallpb.Copies {
@@ -297,7 +312,7 @@ func FromRoute(r *forestallpb.Route) forestall.Route {
 			Protocol: l.GetProtocol(), TLS: l.GetTls(), PassFile: l.GetPassFile(), Balance: l.GetBalance(), AnswerWithin: FromDuration(l.GetAnswerWithin()), Prefer: l.GetPrefer(),
 			HedgeAfter: FromDuration(l.GetHedgeAfter()), StartRate: int(l.GetStartRate()), TrustedProxies: l.GetTrustedProxies(),
 			CertFile: l.GetCertFile(), KeyFile: l.GetKeyFile(), BackendTLS: l.GetBackendTls(), BackendCAFile: l.GetBackendCaFile(),
-			ReadOnly: fromReadOnly(l.GetReadOnly()), Hosts: l.GetHosts(), Affinity: l.GetAffinity(), ProxyProtocol: l.GetProxyProtocol(),
+			ReadOnly: fromReadOnly(l.GetReadOnly()), Hosts: l.GetHosts(), Paths: l.GetPaths(), RedirectFrom: l.GetRedirectFrom(), Affinity: l.GetAffinity(), ProxyProtocol: l.GetProxyProtocol(),
 		},
 		Endpoints: all(r.GetEndpoints(), func(e *forestallpb.Endpoint) forestall.Endpoint {
 			return forestall.Endpoint{
@@ -318,7 +333,7 @@ func listen(l forestall.ListenSpec) *forestallpb.ListenSpec {
 		Protocol: l.Protocol, Tls: l.TLS, PassFile: l.PassFile, Balance: l.Balance, AnswerWithin: Duration(l.AnswerWithin), Prefer: l.Prefer,
 		HedgeAfter: Duration(l.HedgeAfter), StartRate: int32(l.StartRate), TrustedProxies: l.TrustedProxies,
 		CertFile: l.CertFile, KeyFile: l.KeyFile, BackendTls: l.BackendTLS, BackendCaFile: l.BackendCAFile,
-		ReadOnly: readOnly(l.ReadOnly), Hosts: l.Hosts, Affinity: l.Affinity, ProxyProtocol: l.ProxyProtocol,
+		ReadOnly: readOnly(l.ReadOnly), Hosts: l.Hosts, Paths: l.Paths, RedirectFrom: l.RedirectFrom, Affinity: l.Affinity, ProxyProtocol: l.ProxyProtocol,
 	}
 }
 

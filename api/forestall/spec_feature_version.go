@@ -60,6 +60,8 @@ var specFeatures = []feature{
 	{6, probers, "listen.proxy_protocol", func(s GroupSpec) bool { return s.ProxyProtocol() != "" }},
 	{6, onHosts | whenProbed, "workers without a port", GroupSpec.IsWorker},
 	{6, agents, "standbys.delay", GroupSpec.Delayed},
+
+	{7, servers, "HTTP/2, paths and redirects", inListen(func(l *ListenSpec) bool { return l.UnsupportedField(6) != "" })},
 }
 
 func inListen(used func(*ListenSpec) bool) func(GroupSpec) bool {
@@ -104,7 +106,15 @@ func (s GroupSpec) CanBeProbedBy(agentVersion uint32) bool {
 // ignore, and thereby misroute clients. It returns "" if there is none. l may be nil.
 func (l *ListenSpec) UnsupportedField(agentVersion uint32) string {
 	switch {
-	case l == nil || agentVersion >= 6:
+	case l == nil || agentVersion >= 7:
+		return ""
+	case l.Protocol == ProtocolHTTP2 || l.Protocol == ProtocolGRPC:
+		return "listen.protocol: " + l.Protocol
+	case len(l.Paths) > 0:
+		return "listen.paths"
+	case l.RedirectFrom != "":
+		return "listen.redirect_from"
+	case agentVersion == 6:
 		return ""
 	case len(l.Hosts) > 0:
 		return "listen.hosts"

@@ -15,6 +15,13 @@ type ListenSpec struct {
 	// name (SNI). `*.example.com` matches all subdomains, and `*` every client. The most
 	// specific entry wins. Default: the group has the address to itself.
 	Hosts []string `json:"hosts,omitempty"`
+	// Paths lists the path prefixes that this group serves, so that several groups can share a
+	// name in hosts. `/api` matches /api and /api/v1, but not /apidocs. The longest entry wins.
+	// Only for HTTP. Default: all paths.
+	Paths []string `json:"paths,omitempty"`
+	// RedirectFrom is a second host:port, on which routers redirect unencrypted HTTP requests to
+	// address. It requires tls: terminate. Default: none.
+	RedirectFrom string `json:"redirect_from,omitempty"`
 	// Nodes lists the nodes that route for this group. Default: all nodes, or with
 	// confined, those in the group's environments.
 	Nodes []NodeID `json:"nodes,omitempty"`
@@ -24,8 +31,9 @@ type ListenSpec struct {
 	// HoldMax is the maximum number of queued connections per router. Default: 1024.
 	HoldMax int `json:"hold_max,omitempty"`
 	// Protocol is one of tcp (forward bytes), http (balance each request; requires
-	// writer_policy multi) and postgres (pause sessions between transactions during a
-	// move). UDP is not routed. Default: tcp.
+	// writer_policy multi), http2 or grpc (like http, for instances that accept only HTTP/2)
+	// and postgres (pause sessions between transactions during a move). UDP is not routed.
+	// Default: tcp, but the unencrypted calls of a multi-writer group with a grpc probe are balanced.
 	Protocol string `json:"protocol,omitempty"`
 	// TLS is how the router treats client encryption. With terminate (protocols http and
 	// postgres), it requires TLS and decrypts it. Protocol postgres also has refuse, and

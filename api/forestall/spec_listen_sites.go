@@ -32,6 +32,9 @@ func (s GroupSpec) ProxyProtocol() string {
 // Mode describes what a router reads from a new connection. Groups can share an address only
 // if their modes are equal.
 func (l ListenSpec) Mode() string {
+	if l.IsHTTP() {
+		l.Protocol = ProtocolHTTP
+	}
 	mode := "protocol: " + cmp.Or(l.Protocol, ProtocolTCP)
 	if l.TLS == TLSTerminate {
 		mode += " with tls: terminate"
@@ -67,9 +70,10 @@ func (s GroupSpec) validateRouting(f *fieldChecker) {
 	if strings.EqualFold(l.Protocol, "udp") {
 		f.add("listen.protocol", l.Protocol, "UDP is not routed; remove the listen section and direct clients with DNS or a floating address")
 	} else {
-		oneOf(f, "listen.protocol", cmp.Or(l.Protocol, ProtocolTCP), ProtocolTCP, ProtocolHTTP, ProtocolPostgres)
+		oneOf(f, "listen.protocol", cmp.Or(l.Protocol, ProtocolTCP), ProtocolTCP, ProtocolHTTP, ProtocolHTTP2, ProtocolGRPC, ProtocolPostgres)
 	}
 	l.validateHosts(f)
+	l.validateHTTP(f)
 	if l.Affinity != "" {
 		oneOf(f, "listen.affinity", l.Affinity, AffinityCookie, AffinitySource)
 		switch {
@@ -77,7 +81,7 @@ func (s GroupSpec) validateRouting(f *fieldChecker) {
 			f.add("listen.affinity", l.Affinity, "remove this field or set writer_policy: multi; a single-writer group has only one active endpoint")
 		case l.Protocol == ProtocolPostgres:
 			f.add("listen.affinity", l.Affinity, "set listen.protocol to tcp or http, or remove this field")
-		case l.Affinity == AffinityCookie && l.Protocol != ProtocolHTTP:
+		case l.Affinity == AffinityCookie && !l.IsHTTP():
 			f.add("listen.affinity", l.Affinity, "use source, or set listen.protocol: http")
 		case l.Affinity == AffinitySource && l.Balance == BalanceAdaptive:
 			f.add("listen.balance", l.Balance, "remove this field; affinity: source needs the same weights on every router")

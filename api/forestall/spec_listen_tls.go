@@ -28,7 +28,7 @@ func (s GroupSpec) BackendTLS() string {
 }
 
 func (l ListenSpec) validateTLS(f *fieldChecker) {
-	layer7 := l.Protocol == ProtocolHTTP || l.Protocol == ProtocolPostgres
+	layer7 := l.IsHTTP() || l.Protocol == ProtocolPostgres
 	switch {
 	case l.TLS == TLSTerminate && !layer7:
 		f.add("listen.tls", l.TLS, "set listen.protocol to http or postgres; protocol tcp passes TLS through")

@@ -63,6 +63,9 @@ func (s GroupSpec) Listeners() []Listener {
 	if r := s.Listen.ReadOnly; r != nil {
 		all = append(all, Listener{"listen.read_only.address", r.Address})
 	}
+	if from := s.Listen.RedirectFrom; from != "" {
+		all = append(all, Listener{"listen.redirect_from", from})
+	}
 	return all
 }
 

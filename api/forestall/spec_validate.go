@@ -71,7 +71,7 @@ func (s GroupSpec) Validate() error {
 		f.durationInRange("listen.hold_for", s.Listen.HoldFor, time.Millisecond, time.Minute)
 		f.inRange("listen.hold_max", s.Listen.HoldMax, 1, 100_000)
 		s.validateRouting(f)
-		if s.Listen.Protocol == ProtocolHTTP && s.WriterPolicy == Single {
+		if s.Listen.IsHTTP() && s.WriterPolicy == Single {
 			f.add("listen.protocol", s.Listen.Protocol, "use tcp or set writer_policy: multi; the HTTP router does not support single-writer groups")
 		}
 		oneOf(f, "listen.tls", cmp.Or(s.Listen.TLS, TLSRefuse), TLSRefuse, TLSPass, TLSTerminate)
@@ -92,13 +92,13 @@ func (s GroupSpec) Validate() error {
 		f.inRange("listen.start_rate", s.Listen.StartRate, 0, 1_000_000)
 		if s.Listen.HedgeAfter != 0 {
 			f.durationInRange("listen.hedge_after", s.Listen.HedgeAfter, time.Millisecond, time.Hour)
-			if s.Listen.Protocol != ProtocolHTTP {
+			if !s.Listen.IsHTTP() {
 				f.add("listen.hedge_after", s.Listen.HedgeAfter, "use listen.protocol: http, or leave it out")
 			}
 		}
 		if s.Listen.AnswerWithin != 0 {
 			f.durationInRange("listen.answer_within", s.Listen.AnswerWithin, time.Millisecond, time.Hour)
-			if s.Listen.Protocol != ProtocolHTTP {
+			if !s.Listen.IsHTTP() {
 				f.add("listen.answer_within", s.Listen.AnswerWithin, "use listen.protocol: http, or leave it out")
 			}
 		}
@@ -107,7 +107,7 @@ func (s GroupSpec) Validate() error {
 		}
 	}
 	s.validateReads(f)
-	if s.Policy.Canary.WarmUp != 0 && (s.Listen == nil || s.Listen.Protocol != ProtocolHTTP) {
+	if s.Policy.Canary.WarmUp != 0 && !s.Listen.IsHTTP() {
 		f.add("policy.canary.warm_up", s.Policy.Canary.WarmUp, "remove this field or set listen.protocol: http; only HTTP requests can be mirrored")
 	}
 	if len(s.Standbys) > MaxStandbys {

@@ -126,6 +126,8 @@ const (
 type Verdict struct {
 	Judgement Judgement
 	Why       string
+	// Untested is true if clients have used the other instances, but never the destination.
+	Untested bool
 }
 
 // SourceWasPredicted reports whether o started because its own source was predicted to fail. It

@@ -61,11 +61,14 @@ type EndpointStatus struct {
 	Held   int    `json:"held,omitempty"`
 	Total  uint64 `json:"total"`  // connections since the router started
 	Failed uint64 `json:"failed"` // connections that failed or closed before the first response byte
-	// Errors counts connections whose first response had an HTTP status of 500 or above.
+	// Errors counts connections whose first response had an HTTP status of 500 or above, and gRPC calls
+	// with the status of a server error.
 	Errors uint64 `json:"errors,omitempty"`
 	Bytes  uint64 `json:"bytes"` // bytes transferred in both directions
-	// Served counts HTTP/1 responses with a status below 500.
+	// Served counts the other HTTP responses and gRPC calls.
 	Served uint64 `json:"served,omitempty"`
+	// Latency counts the requests, or with protocol tcp the first of each connection, by response time.
+	Latency LatencyCounts `json:"latency,omitzero"`
 	// LongestWait is the age of the oldest open request whose response has not begun.
 	LongestWait Duration `json:"longest_wait,omitempty"`
 	// Cut counts the connections (requests and streams for protocol http) that the router

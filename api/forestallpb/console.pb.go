@@ -602,7 +602,9 @@ func (x *ListGroupSummariesRequest) GetOrderBy() string {
 type ListGroupSummariesResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Groups        []*GroupSummary        `protobuf:"bytes,1,rep,name=groups,proto3" json:"groups,omitempty"`
-	Total         int32                  `protobuf:"varint,2,opt,name=total,proto3" json:"total,omitempty"` // Number of groups that match, on all pages.
+	Total         int32                  `protobuf:"varint,2,opt,name=total,proto3" json:"total,omitempty"`       // Number of groups that match, on all pages.
+	Down          int32                  `protobuf:"varint,3,opt,name=down,proto3" json:"down,omitempty"`         // Of those, the groups without a serving instance, unless they are new or stopped.
+	Degraded      int32                  `protobuf:"varint,4,opt,name=degraded,proto3" json:"degraded,omitempty"` // Of those, the other groups with an unhealthy or missing instance.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -651,6 +653,20 @@ func (x *ListGroupSummariesResponse) GetTotal() int32 {
 	return 0
 }
 
+func (x *ListGroupSummariesResponse) GetDown() int32 {
+	if x != nil {
+		return x.Down
+	}
+	return 0
+}
+
+func (x *ListGroupSummariesResponse) GetDegraded() int32 {
+	if x != nil {
+		return x.Degraded
+	}
+	return 0
+}
+
 // GroupSummary is a group's current risk and protection status.
 type GroupSummary struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -663,7 +679,10 @@ type GroupSummary struct {
 	Nodes         []string               `protobuf:"bytes,7,rep,name=nodes,proto3" json:"nodes,omitempty"`                // Nodes of the active resources.
 	Protection    *Protection            `protobuf:"bytes,8,opt,name=protection,proto3" json:"protection,omitempty"`
 	Autonomy      string                 `protobuf:"bytes,9,opt,name=autonomy,proto3" json:"autonomy,omitempty"`
-	Stale         bool                   `protobuf:"varint,230,opt,name=stale,proto3" json:"stale,omitempty"` // As in Group.stale.
+	Stale         bool                   `protobuf:"varint,230,opt,name=stale,proto3" json:"stale,omitempty"`        // As in Group.stale.
+	Instances     int32                  `protobuf:"varint,10,opt,name=instances,proto3" json:"instances,omitempty"` // The number of active instances that the spec declares.
+	Serving       int32                  `protobuf:"varint,11,opt,name=serving,proto3" json:"serving,omitempty"`     // The number of active instances that have not failed or stopped.
+	Fault         string                 `protobuf:"bytes,12,opt,name=fault,proto3" json:"fault,omitempty"`          // Why its least healthy active instance is not healthy, or empty.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -766,6 +785,27 @@ func (x *GroupSummary) GetStale() bool {
 		return x.Stale
 	}
 	return false
+}
+
+func (x *GroupSummary) GetInstances() int32 {
+	if x != nil {
+		return x.Instances
+	}
+	return 0
+}
+
+func (x *GroupSummary) GetServing() int32 {
+	if x != nil {
+		return x.Serving
+	}
+	return 0
+}
+
+func (x *GroupSummary) GetFault() string {
+	if x != nil {
+		return x.Fault
+	}
+	return ""
 }
 
 type GetHistoryRequest struct {
@@ -979,15 +1019,17 @@ func (x *ListHistoryResponse) GetNextPageToken() string {
 // HistorySeries is one signal of one resource over time. Each value is the maximum
 // of its interval. Intervals without data are omitted.
 type HistorySeries struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Group         string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
-	Resource      string                 `protobuf:"bytes,2,opt,name=resource,proto3" json:"resource,omitempty"`
-	Signal        string                 `protobuf:"bytes,3,opt,name=signal,proto3" json:"signal,omitempty"` // "score" for the Failure Score, otherwise as in Evidence.signal.
-	Unit          string                 `protobuf:"bytes,4,opt,name=unit,proto3" json:"unit,omitempty"`
-	Limit         float64                `protobuf:"fixed64,5,opt,name=limit,proto3" json:"limit,omitempty"`       // The latest limit, or 0 if there is none.
-	Step          *durationpb.Duration   `protobuf:"bytes,6,opt,name=step,proto3" json:"step,omitempty"`           // Length of each interval.
-	Times         []uint32               `protobuf:"varint,7,rep,packed,name=times,proto3" json:"times,omitempty"` // Start of each interval, in Unix seconds.
-	Values        []float32              `protobuf:"fixed32,8,rep,packed,name=values,proto3" json:"values,omitempty"`
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Group    string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
+	Resource string                 `protobuf:"bytes,2,opt,name=resource,proto3" json:"resource,omitempty"`
+	// "score" for the Failure Score. From the routers: "router.requests" and "router.errors" per second, and
+	// "router.latency", the 95th percentile in seconds. Otherwise as in Evidence.signal.
+	Signal        string               `protobuf:"bytes,3,opt,name=signal,proto3" json:"signal,omitempty"`
+	Unit          string               `protobuf:"bytes,4,opt,name=unit,proto3" json:"unit,omitempty"`
+	Limit         float64              `protobuf:"fixed64,5,opt,name=limit,proto3" json:"limit,omitempty"`       // The latest limit, or 0 if there is none.
+	Step          *durationpb.Duration `protobuf:"bytes,6,opt,name=step,proto3" json:"step,omitempty"`           // Length of each interval.
+	Times         []uint32             `protobuf:"varint,7,rep,packed,name=times,proto3" json:"times,omitempty"` // Start of each interval, in Unix seconds.
+	Values        []float32            `protobuf:"fixed32,8,rep,packed,name=values,proto3" json:"values,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1490,10 +1532,12 @@ const file_forestall_v1_console_proto_rawDesc = "" +
 	"\tpage_size\x18\x03 \x01(\x05R\bpageSize\x12\x16\n" +
 	"\x06offset\x18\x04 \x01(\x05R\x06offset\x12 \n" +
 	"\vconsistency\x18\x05 \x01(\tR\vconsistency\x12\x19\n" +
-	"\border_by\x18\x06 \x01(\tR\aorderBy\"f\n" +
+	"\border_by\x18\x06 \x01(\tR\aorderBy\"\x96\x01\n" +
 	"\x1aListGroupSummariesResponse\x122\n" +
 	"\x06groups\x18\x01 \x03(\v2\x1a.forestall.v1.GroupSummaryR\x06groups\x12\x14\n" +
-	"\x05total\x18\x02 \x01(\x05R\x05total\"\xc1\x02\n" +
+	"\x05total\x18\x02 \x01(\x05R\x05total\x12\x12\n" +
+	"\x04down\x18\x03 \x01(\x05R\x04down\x12\x1a\n" +
+	"\bdegraded\x18\x04 \x01(\x05R\bdegraded\"\x8f\x03\n" +
 	"\fGroupSummary\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06driver\x18\x02 \x01(\tR\x06driver\x12\x14\n" +
@@ -1506,7 +1550,11 @@ const file_forestall_v1_console_proto_rawDesc = "" +
 	"protection\x18\b \x01(\v2\x18.forestall.v1.ProtectionR\n" +
 	"protection\x12\x1a\n" +
 	"\bautonomy\x18\t \x01(\tR\bautonomy\x12\x15\n" +
-	"\x05stale\x18\xe6\x01 \x01(\bR\x05stale\"\\\n" +
+	"\x05stale\x18\xe6\x01 \x01(\bR\x05stale\x12\x1c\n" +
+	"\tinstances\x18\n" +
+	" \x01(\x05R\tinstances\x12\x18\n" +
+	"\aserving\x18\v \x01(\x05R\aserving\x12\x14\n" +
+	"\x05fault\x18\f \x01(\tR\x05fault\"\\\n" +
 	"\x11GetHistoryRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x121\n" +
 	"\x06window\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06window\"u\n" +

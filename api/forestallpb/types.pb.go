@@ -3072,7 +3072,7 @@ type ListenSpec struct {
 	Nodes        []string               `protobuf:"bytes,2,rep,name=nodes,proto3" json:"nodes,omitempty"`
 	HoldFor      *durationpb.Duration   `protobuf:"bytes,3,opt,name=hold_for,json=holdFor,proto3" json:"hold_for,omitempty"`
 	HoldMax      int32                  `protobuf:"varint,4,opt,name=hold_max,json=holdMax,proto3" json:"hold_max,omitempty"`
-	Protocol     string                 `protobuf:"bytes,5,opt,name=protocol,proto3" json:"protocol,omitempty"`                              // tcp, http, postgres
+	Protocol     string                 `protobuf:"bytes,5,opt,name=protocol,proto3" json:"protocol,omitempty"`                              // tcp, http, http2, grpc, postgres; in a route also detect
 	Tls          string                 `protobuf:"bytes,6,opt,name=tls,proto3" json:"tls,omitempty"`                                        // terminate; for postgres also refuse, pass
 	PassFile     string                 `protobuf:"bytes,7,opt,name=pass_file,json=passFile,proto3" json:"pass_file,omitempty"`              // for postgres: .pgpass file of the users whose sessions are migrated
 	Balance      string                 `protobuf:"bytes,40,opt,name=balance,proto3" json:"balance,omitempty"`                               // adaptive, fixed
@@ -3085,6 +3085,8 @@ type ListenSpec struct {
 	Hosts          []string      `protobuf:"bytes,46,rep,name=hosts,proto3" json:"hosts,omitempty"`                                      // host names that select this group on a shared address
 	Affinity       string        `protobuf:"bytes,47,opt,name=affinity,proto3" json:"affinity,omitempty"`                                // cookie, source
 	ProxyProtocol  string        `protobuf:"bytes,48,opt,name=proxy_protocol,json=proxyProtocol,proto3" json:"proxy_protocol,omitempty"` // v1, v2: the PROXY protocol version that is sent to backends
+	Paths          []string      `protobuf:"bytes,49,rep,name=paths,proto3" json:"paths,omitempty"`                                      // path prefixes that select this group among those with the same host name
+	RedirectFrom   string        `protobuf:"bytes,50,opt,name=redirect_from,json=redirectFrom,proto3" json:"redirect_from,omitempty"`    // host:port on which unencrypted requests are redirected to HTTPS
 	CertFile       string        `protobuf:"bytes,220,opt,name=cert_file,json=certFile,proto3" json:"cert_file,omitempty"`               // For tls: terminate.
 	KeyFile        string        `protobuf:"bytes,221,opt,name=key_file,json=keyFile,proto3" json:"key_file,omitempty"`
 	BackendTls     string        `protobuf:"bytes,222,opt,name=backend_tls,json=backendTls,proto3" json:"backend_tls,omitempty"` // disable, require, verify-ca, verify-full
@@ -3232,6 +3234,20 @@ func (x *ListenSpec) GetAffinity() string {
 func (x *ListenSpec) GetProxyProtocol() string {
 	if x != nil {
 		return x.ProxyProtocol
+	}
+	return ""
+}
+
+func (x *ListenSpec) GetPaths() []string {
+	if x != nil {
+		return x.Paths
+	}
+	return nil
+}
+
+func (x *ListenSpec) GetRedirectFrom() string {
+	if x != nil {
+		return x.RedirectFrom
 	}
 	return ""
 }
@@ -9291,7 +9307,8 @@ type EndpointStatus struct {
 	Why           string                 `protobuf:"bytes,41,opt,name=why,proto3" json:"why,omitempty"`
 	Copies        *Copies                `protobuf:"bytes,8,opt,name=copies,proto3" json:"copies,omitempty"`                               // mirrored requests, which the other counters exclude
 	Cut           int32                  `protobuf:"varint,42,opt,name=cut,proto3" json:"cut,omitempty"`                                   // connections that the router closed at the deadline of the current drain
-	Served        uint64                 `protobuf:"varint,71,opt,name=served,proto3" json:"served,omitempty"`                             // HTTP/1 responses with a status below 500
+	Served        uint64                 `protobuf:"varint,71,opt,name=served,proto3" json:"served,omitempty"`                             // HTTP responses and gRPC calls without a server error
+	Latency       []uint64               `protobuf:"varint,73,rep,packed,name=latency,proto3" json:"latency,omitempty"`                    // responses that began within 1 ms, 1 to 2 ms, 2 to 4 ms and so on
 	LongestWait   *durationpb.Duration   `protobuf:"bytes,72,opt,name=longest_wait,json=longestWait,proto3" json:"longest_wait,omitempty"` // age of the oldest open request whose response has not begun
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -9409,6 +9426,13 @@ func (x *EndpointStatus) GetServed() uint64 {
 		return x.Served
 	}
 	return 0
+}
+
+func (x *EndpointStatus) GetLatency() []uint64 {
+	if x != nil {
+		return x.Latency
+	}
+	return nil
 }
 
 func (x *EndpointStatus) GetLongestWait() *durationpb.Duration {
@@ -12168,7 +12192,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x06expect\x18Q \x03(\tR\x06expect\x1a:\n" +
 	"\fOptionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xe6\x05\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa1\x06\n" +
 	"\n" +
 	"ListenSpec\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x14\n" +
@@ -12188,7 +12212,9 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x0ftrusted_proxies\x18- \x03(\tR\x0etrustedProxies\x12\x14\n" +
 	"\x05hosts\x18. \x03(\tR\x05hosts\x12\x1a\n" +
 	"\baffinity\x18/ \x01(\tR\baffinity\x12%\n" +
-	"\x0eproxy_protocol\x180 \x01(\tR\rproxyProtocol\x12\x1c\n" +
+	"\x0eproxy_protocol\x180 \x01(\tR\rproxyProtocol\x12\x14\n" +
+	"\x05paths\x181 \x03(\tR\x05paths\x12#\n" +
+	"\rredirect_from\x182 \x01(\tR\fredirectFrom\x12\x1c\n" +
 	"\tcert_file\x18\xdc\x01 \x01(\tR\bcertFile\x12\x1a\n" +
 	"\bkey_file\x18\xdd\x01 \x01(\tR\akeyFile\x12 \n" +
 	"\vbackend_tls\x18\xde\x01 \x01(\tR\n" +
@@ -12790,7 +12816,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"RouteFault\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x14\n" +
-	"\x05error\x18\x03 \x01(\tR\x05error\"\xec\x02\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error\"\x86\x03\n" +
 	"\x0eEndpointStatus\x12\x1a\n" +
 	"\bresource\x18\x01 \x01(\tR\bresource\x12\x12\n" +
 	"\x04open\x18\x02 \x01(\x05R\x04open\x12\x14\n" +
@@ -12803,7 +12829,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x03why\x18) \x01(\tR\x03why\x12,\n" +
 	"\x06copies\x18\b \x01(\v2\x14.forestall.v1.CopiesR\x06copies\x12\x10\n" +
 	"\x03cut\x18* \x01(\x05R\x03cut\x12\x16\n" +
-	"\x06served\x18G \x01(\x04R\x06served\x12<\n" +
+	"\x06served\x18G \x01(\x04R\x06served\x12\x18\n" +
+	"\alatency\x18I \x03(\x04R\alatency\x12<\n" +
 	"\flongest_wait\x18H \x01(\v2\x19.google.protobuf.DurationR\vlongestWait\"z\n" +
 	"\x06Copies\x12\x14\n" +
 	"\x05total\x18\x01 \x01(\x04R\x05total\x12\x16\n" +

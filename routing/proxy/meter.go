@@ -25,13 +25,21 @@ type tally struct {
 	mu       sync.Mutex // guards the fields below
 	requests balance.Tally
 	rtt      time.Duration // the shortest connect time, as an estimate of the round trip; 0 if unknown
+	latency  forestall.LatencyCounts
+	took     time.Duration // sum of the times in latency
 	errors   uint64        // HTTP 5xx responses since the router started
 }
 
-func (t *tally) responses() (served, failures uint64) {
+func (t *tally) responses() (served, failures uint64, latency forestall.LatencyCounts) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.served.Load(), t.errors
+	return t.served.Load(), t.errors, t.latency
+}
+
+// addLatency records the time until a response began. The caller holds t.mu.
+func (t *tally) addLatency(took time.Duration) {
+	t.latency.Add(took)
+	t.took += max(0, took)
 }
 
 func (t *tally) take(late time.Duration, now time.Time) balance.Seen {
@@ -115,7 +123,7 @@ func (m *meter) onRequest(chunk []byte) {
 
 // onResponse records the endpoint's bytes.
 func (m *meter) onResponse(chunk []byte) {
-	m.asked.Store(0)
+	asked := m.asked.Swap(0)
 	isHTTP := len(chunk) > 9 && bytes.HasPrefix(chunk, []byte("HTTP/1."))
 	if isHTTP && chunk[9] != '5' {
 		if m.served.Add(1); bytes.HasPrefix(chunk[9:], []byte("101")) {
@@ -127,6 +135,9 @@ func (m *meter) onResponse(chunk []byte) {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if asked != 0 {
+		m.addLatency(time.Since(time.Unix(0, asked)))
+	}
 	how := balance.Answered
 	if isHTTP && chunk[9] == '5' {
 		how = balance.Failed

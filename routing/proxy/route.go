@@ -265,10 +265,10 @@ func (rt *route) status() forestall.RouterStatus {
 		if i < len(rt.balance.Ends) {
 			part, why = rt.balance.Ends[i].Part()
 		}
-		served, failures := e.seen.responses()
+		served, failures, latency := e.seen.responses()
 		s.Endpoints = append(s.Endpoints, forestall.EndpointStatus{
 			Resource: e.Resource, Open: len(e.links) - held, Held: held, Total: e.total.Load(), Failed: e.failed.Load(), Errors: failures, Bytes: e.bytes.Load(),
-			Lost: 100 * (1 - part), Why: why, Cut: e.cut, Copies: e.mirror.status(), Served: served, LongestWait: forestall.Duration(e.longestWait(time.Now())),
+			Lost: 100 * (1 - part), Why: why, Cut: e.cut, Copies: e.mirror.status(), Served: served, Latency: latency, LongestWait: forestall.Duration(e.longestWait(time.Now())),
 		})
 	}
 	return s

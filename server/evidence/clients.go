@@ -61,6 +61,9 @@ func (s *Store) noteClients(node forestall.NodeID, st forestall.RouterStatus, at
 			r.clients.dialedRemoteAt = at.Add(-reportInterval)
 		}
 		r.clients.noteResponses(before, e, node != r.owner, at)
+		if reported { // a new leader must not count the whole life of a router
+			r.noteRates(before, e, at)
+		}
 	}
 }
 

@@ -128,8 +128,9 @@ type resource struct {
 	wrongAt      time.Time // the same, with a wrong response
 	errorsSince  time.Time // see scheduler.Observation
 	clients      clients
-	diverted     bool // as of the last view: routers should send its new requests elsewhere
-	works        bool // as of the last view: it could take requests
+	rates        *rates // nil without recent traffic
+	diverted     bool   // as of the last view: routers should send its new requests elsewhere
+	works        bool   // as of the last view: it could take requests
 	readyAt      time.Time
 	failingSince time.Time
 	probed       int // probe results since it first became ready

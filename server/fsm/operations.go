@@ -49,7 +49,7 @@ func (t *tx) startOperation(c StartOperation) error {
 	if r := o.Rollout; r != nil && (len(r.Steps) > 1 || r.Mirror > 0) && !hasLocalProbe(g.Spec) {
 		return refusef("%s: guard probes: no probe could detect a regression; add a probe whose vantage is own or all", what)
 	}
-	if r := o.Rollout; r != nil && r.Mirror > 0 && (g.Spec.Listen == nil || g.Spec.Listen.Protocol != forestall.ProtocolHTTP) {
+	if r := o.Rollout; r != nil && r.Mirror > 0 && !g.Spec.Listen.IsHTTP() {
 		return refusef("%s: guard mirror: request mirroring requires listen.protocol http", what)
 	}
 	if placed := o.Baseline != "" && o.BaselineNode != "" && o.Baseline != o.Destination; placed != (o.Rollout != nil && o.Rollout.Baseline) {

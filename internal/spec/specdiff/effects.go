@@ -52,7 +52,7 @@ var fields = withDriverFields(map[Effect]string{
 		listen.address listen.nodes listen.hold_for listen.hold_max listen.protocol
 		listen.tls listen.pass_file listen.balance listen.answer_within listen.hedge_after
 		listen.start_rate listen.prefer listen.trusted_proxies listen.hosts listen.affinity listen.proxy_protocol
-		listen.cert_file listen.key_file listen.backend_tls listen.backend_ca_file
+		listen.paths listen.redirect_from listen.cert_file listen.key_file listen.backend_tls listen.backend_ca_file
 		listen.read_only.address listen.read_only.max_lag listen.read_only.fallback role_checks.address
 
 		standbys.when.score standbys.when.kind standbys.when.always standbys.size

@@ -59,7 +59,7 @@ func with[K comparable, V any](m map[K]V, key K, value V) map[K]V {
 
 // countsRequests reports whether routers see the group's individual requests.
 func countsRequests(spec forestall.GroupSpec) bool {
-	return spec.Listen != nil && spec.Listen.Protocol == forestall.ProtocolHTTP
+	return spec.Listen.IsHTTP()
 }
 
 // meter derives a group's request rates from the routers' counters.

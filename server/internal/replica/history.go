@@ -33,6 +33,7 @@ func (rep *Replica) recordHistory(ctx context.Context) {
 			usageAt = now
 			rep.recordUsage(now)
 		}
+		rep.recordTraffic(now)
 		for r := range rep.Raft.State().Resources() {
 			score, ok := rep.Evidence.Score(r.ID, now)
 			if !ok || score.Stale {
