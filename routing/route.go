@@ -181,8 +181,8 @@ func Shares(r forestall.Route) map[forestall.ResourceID]float64 {
 }
 
 // CanServe reports whether the router of an agent with the given feature version may listen
-// for a route. Affinity is not required, because clients still reach the right group without it.
+// for a route. Affinity and redirects are not required, because no client reaches a wrong group without them.
 func CanServe(agentVersion uint32, l forestall.ListenSpec) bool {
-	l.Affinity = ""
+	l.Affinity, l.RedirectFrom = "", ""
 	return l.UnsupportedField(agentVersion) == ""
 }

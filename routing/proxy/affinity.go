@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"net/netip"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -44,7 +45,15 @@ func cookieAffinity(r *http.Request, name string) *affinity {
 			return a
 		}
 	}
-	return &affinity{inCookie: true}
+	return &affinity{inCookie: !mayWithholdCookie(r)}
+}
+
+// mayWithholdCookie reports whether r is a form from another site, as in a SAML sign-in. The browser
+// may then have a cookie that it does not send, and that must not be replaced.
+func mayWithholdCookie(r *http.Request) bool {
+	from, err := url.Parse(r.Header.Get("Origin"))
+	foreign := err == nil && from.String() != "" && !strings.EqualFold(from.Hostname(), (&url.URL{Host: r.Host}).Hostname())
+	return foreign && r.Method == http.MethodPost && strings.HasPrefix(r.Header.Get("Accept"), "text/html")
 }
 
 // cookieName includes the group, because browsers share cookies between the ports of a host.
@@ -77,6 +86,9 @@ func (rt *route) preferred(a *affinity, tried func(int) bool, now time.Time) int
 			return i
 		}
 	}
+	if i := rt.afterHandOver(a, healthy); i >= 0 {
+		return i
+	}
 	if i := rt.rendezvous(a.key, healthy); i >= 0 {
 		return i
 	}
@@ -91,15 +103,18 @@ func (rt *route) rendezvous(key uint64, eligible func(int) bool) int {
 		if e.Weight == 0 || !eligible(i) {
 			continue
 		}
-		x := key ^ rt.endpoints[i].tag // mixed with the SplitMix64 finalizer
-		x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
-		x = (x ^ x>>27) * 0x94d049bb133111eb
-		uniform := float64((x^x>>31)>>11+1) / (1 << 53)
-		if cost := -math.Log(uniform) / float64(e.Weight); cost < lowest {
+		if cost := -math.Log(uniform(key^rt.endpoints[i].tag)) / float64(e.Weight); cost < lowest {
 			best, lowest = i, cost
 		}
 	}
 	return best
+}
+
+// uniform maps x to (0, 1] with the SplitMix64 finalizer.
+func uniform(x uint64) float64 {
+	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
+	x = (x ^ x>>27) * 0x94d049bb133111eb
+	return float64((x^x>>31)>>11+1) / (1 << 53)
 }
 
 // keyFor returns a random key that hashes to e, so that a small reduction of its weight moves
@@ -147,6 +162,9 @@ func (rt *route) setCookie(res *http.Response) error {
 	if value := rt.nextCookie(a); value != "" {
 		secure := res.Request.Header.Get("X-Forwarded-Proto") == "https"
 		c := http.Cookie{Name: rt.cookieName(), Value: value, Path: "/", HttpOnly: true, Secure: secure, SameSite: http.SameSiteLaxMode}
+		if secure { // browsers accept this only over HTTPS
+			c.SameSite = http.SameSiteNoneMode
+		}
 		res.Header.Add("Set-Cookie", c.String())
 		res.Header.Add("Cache-Control", "private") // a shared cache would give all clients this cookie
 	}

@@ -130,3 +130,17 @@ func TestAffinityHashIsStableAndProportional(t *testing.T) {
 		t.Errorf("clients per endpoint: %v, want %v", got, want)
 	}
 }
+
+func TestRolloutMovesEachClientOnce(t *testing.T) {
+	f := newStickyFixture(t, forestall.AffinityCookie)
+	start, quarter, all := f.visit(100, 100, 0), f.visit(75, 100, 25), f.visit(0, 100, 100)
+	if n := transitions(start, quarter); n["ab"] > 0 || n["bb"] != 60 || n["ac"] < 2 || n["ac"] > 32 {
+		t.Errorf("at 25 %%: %v", n)
+	}
+	if n := transitions(start, all); n["ac"] != 60 || n["bb"] != 60 {
+		t.Errorf("at 100 %%: %v", n)
+	}
+	if n := transitions(start, f.visit(100, 100, 0)); n["aa"] != 60 || n["bb"] != 60 {
+		t.Errorf("after a rollback: %v", n)
+	}
+}

@@ -59,6 +59,11 @@ var errLoginQueue = errors.New("timed out in the login queue")
 // up as soon as e stops accepting traffic, so that a client that is dialling a lost host can
 // use the replacement.
 func (rt *route) dial(ctx context.Context, e *endpoint, turn chan struct{}, login net.Conn) (*link, error) {
+	if turn == nil && callOf(ctx).http2 {
+		if l := rt.reuse(ctx, e); l != nil {
+			return l, nil
+		}
+	}
 	all := ctx
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

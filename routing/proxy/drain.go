@@ -42,8 +42,10 @@ func (rt *route) overdue(now time.Time, next *time.Time) (out []*link) {
 // closeIdleListener closes the listener unless connections wait in its accept queue, which the
 // kernel would reset.
 func (rt *route) closeIdleListener() {
+	rt.stopRedirects()
 	if rt.port != nil && !hasQueuedConnection(rt.port.listener) {
 		rt.port.closeListener()
+		rt.port.goAway()
 	}
 }
 
@@ -58,6 +60,12 @@ func (rt *route) shut() {
 	rt.end()
 	for _, l := range rt.links() {
 		l.drop("shutdown")
+	}
+	rt.stopRedirects()
+	rt.mu.Lock()
+	defer rt.mu.Unlock()
+	for _, e := range rt.endpoints {
+		e.pool.retire()
 	}
 }
 

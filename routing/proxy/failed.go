@@ -51,8 +51,9 @@ func (rt *route) setFailed(failed []forestall.ResourceID, now time.Time) bool {
 // requests may finish. The caller holds rt.mu.
 func (rt *route) abandon(e *endpoint) {
 	e.finishing = e.diverted
+	e.pool.retire()
 	for l := range e.links {
-		if !e.finishing || !l.meter.inRequest(rt.now.Listen.Protocol == forestall.ProtocolHTTP) {
+		if !e.finishing || !l.meter.inRequest(rt.now.Listen.IsHTTP() || l.shared != nil) {
 			rt.abandoned = append(rt.abandoned, l)
 		}
 	}

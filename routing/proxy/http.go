@@ -13,13 +13,13 @@ import (
 	"time"
 )
 
-// httpRoute serves the clients of a route with listen.protocol http. Each request is balanced
-// separately and gets a new backend connection, which is dialled as for the other protocols.
-// No request is therefore lost when a backend closes an idle connection.
+// httpRoute serves the HTTP clients of a route, and balances each request separately. Over HTTP/1.1, each
+// gets a new backend connection, so that none is lost when a backend closes an idle one. For HTTP/2, see stream.
 type httpRoute struct {
 	rt              *route
 	transport       *http.Transport
-	mirrorTransport *http.Transport                 // dials the host in the request's URL
+	mirrorTransport *http.Transport // dials the host in the request's URL
+	mirrorHTTP2     *http.Transport
 	runMirror       func(func(ctx context.Context)) // runs a mirrored request in the background, limited to mirrorTimeout
 
 	mu      sync.Mutex // guards retries
@@ -47,6 +47,10 @@ func newHTTPHandler(rt *route) http.Handler {
 		}
 		return newBackendConn(c), nil
 	}}
+	w.mirrorHTTP2 = http2Transport(func(ctx context.Context, _, address string) (net.Conn, error) {
+		return rt.dialBackend(context.WithValue(ctx, callKey{}, &call{ctx: ctx, http2: true}), address)
+	})
+	w.mirrorHTTP2.DisableKeepAlives = true
 	w.runMirror = func(work func(context.Context)) {
 		rt.p.conns.Go(func() {
 			ctx, cancel := context.WithTimeout(rt.lifetime, mirrorTimeout)
@@ -73,21 +77,21 @@ func (u noBackendError) Error() string { return "no backend is available: " + st
 // errLate ends a request that got no response within listen.answer_within.
 var errLate = errors.New("no backend responded within listen.answer_within")
 
-func (w *httpRoute) fail(rw http.ResponseWriter, _ *http.Request, err error) {
-	if errors.Is(err, errLate) {
+func (w *httpRoute) fail(rw http.ResponseWriter, r *http.Request, err error) {
+	if errors.Is(err, errLate) || errors.Is(err, errDeadline) {
 		w.rt.p.refused.WithLabelValues(string(w.rt.group), "late").Inc()
-		http.Error(rw, err.Error(), http.StatusGatewayTimeout)
+		reject(rw, r, http.StatusGatewayTimeout, err.Error())
 		return
 	}
 	if u, ok := errors.AsType[noBackendError](err); ok {
 		w.rt.p.refused.WithLabelValues(string(w.rt.group), string(u)).Inc()
-		http.Error(rw, u.Error(), http.StatusServiceUnavailable)
+		reject(rw, r, http.StatusServiceUnavailable, u.Error())
 		return
 	}
-	http.Error(rw, "the backend did not send a valid response", http.StatusBadGateway)
+	reject(rw, r, http.StatusBadGateway, "the backend did not send a valid response")
 }
 
-// RoundTrip sends a request to a backend. It retries a failed request only if the
+// RoundTrip sends a request to a backend. It retries a failed request once, and only if the
 // method is safe (RFC 9110, 9.2.1), there is no body, the retry budget allows it and
 // hold_for has not passed.
 func (w *httpRoute) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -128,14 +132,14 @@ func (w *httpRoute) try(r *http.Request) (*http.Response, error) {
 	}
 	began := time.Now()
 	until := began.Add(w.rt.spec().Listen.HoldFor.D())
-	for {
+	for retried := false; ; retried = true {
 		res, err := w.sendHedged(r)
 		_, held := errors.AsType[noBackendError](err)
 		if read != nil && !held && r.Context().Err() == nil {
 			read <- resultOf(began, res, err)
 			read = nil // retries are not compared with the mirror
 		}
-		if !failed(res, err) || held || !safeToRepeat(r) || r.Context().Err() != nil || time.Now().After(until) || !w.withdrawRetry() {
+		if !failed(res, err) || retried || held || !safeToRepeat(r) || r.Context().Err() != nil || time.Now().After(until) || !w.withdrawRetry() {
 			return res, err
 		}
 		w.rt.avoidChosen(originOf(r.Context()).affinity)
@@ -151,7 +155,8 @@ func failed(res *http.Response, err error) bool {
 
 // call is one attempt to send a request to an endpoint.
 type call struct {
-	ctx     context.Context          // ends when the response is no longer needed
+	ctx     context.Context // ends when the response is no longer needed
+	http2   bool
 	exclude *endpoint                // already has the request; may be nil
 	at      atomic.Pointer[endpoint] // the chosen endpoint; nil until one is chosen
 	beaten  atomic.Bool              // the hedged request got its response first
@@ -169,8 +174,11 @@ func callOf(ctx context.Context) *call {
 }
 
 func (w *httpRoute) call(r *http.Request, c *call) (*http.Response, error) {
-	c.ctx = r.Context()
-	return w.transport.RoundTrip(r.WithContext(context.WithValue(c.ctx, callKey{}, c)))
+	c.ctx, c.http2 = r.Context(), w.usesHTTP2(r)
+	if r = r.WithContext(context.WithValue(c.ctx, callKey{}, c)); c.http2 {
+		return w.sendHTTP2(r)
+	}
+	return w.transport.RoundTrip(r)
 }
 
 // sendHedged sends r. If no response arrives within listen.hedge_after, r is safe to repeat

@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"log/slog"
@@ -21,11 +22,21 @@ type httpServer struct {
 
 type prefaceKey struct{}
 
-// newHTTPServer starts a server that runs until ctx ends.
-func newHTTPServer(ctx context.Context, pt *port) *httpServer {
-	h := &httpServer{port: pt, accepted: make(chan net.Conn), over: ctx.Done()}
+// maxStreams is high, because a gRPC channel does not open a second connection for further streams.
+const maxStreams = 4096
+
+// newHTTPServer starts a server that runs until ctx ends. With goAway it is for HTTP/2, and sends
+// GOAWAY when that is closed. The versions have separate servers, because a shutdown would close an idle
+// HTTP/1 connection on which a request may be arriving.
+func newHTTPServer(ctx context.Context, pt *port, goAway <-chan struct{}) *httpServer {
+	h := &httpServer{port: pt, accepted: make(chan net.Conn), over: cmp.Or(goAway, ctx.Done())}
+	var protocols http.Protocols
+	protocols.SetHTTP1(goAway == nil)
+	protocols.SetHTTP2(goAway != nil)
+	protocols.SetUnencryptedHTTP2(goAway != nil)
 	server := &http.Server{
-		Handler: h, ReadHeaderTimeout: headerTimeout, MaxHeaderBytes: headersMax, DisableGeneralOptionsHandler: true,
+		Handler: h, ReadHeaderTimeout: headerTimeout, MaxHeaderBytes: headersMax, DisableGeneralOptionsHandler: true, Protocols: &protocols,
+		HTTP2:       &http.HTTP2Config{MaxConcurrentStreams: maxStreams, MaxReceiveBufferPerStream: streamWindow, MaxReceiveBufferPerConnection: 32 * streamWindow},
 		ErrorLog:    slog.NewLogLogger(pt.p.cfg.Log.Handler(), slog.LevelDebug),
 		BaseContext: func(net.Listener) context.Context { return ctx },
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
@@ -33,29 +44,28 @@ func newHTTPServer(ctx context.Context, pt *port) *httpServer {
 		},
 	}
 	context.AfterFunc(ctx, func() { server.Close() })
-	pt.p.conns.Go(func() { server.Serve(h) })
+	pt.p.conns.Go(func() {
+		if server.Serve(h); goAway != nil {
+			server.Shutdown(ctx)
+		}
+	})
 	return h
 }
 
 // serve handles one client until its connection is closed.
-func (h *httpServer) serve(c net.Conn, start preface, terminatesTLS bool) {
-	v := &httpClientConn{prefixed: prefixed{c, start.unread}, start: start, gone: make(chan struct{})}
-	client := net.Conn(v)
-	if terminatesTLS {
-		client = terminate(v, "http/1.1", h.certificate)
-	}
+func (h *httpServer) serve(client net.Conn, gone <-chan struct{}) {
 	select {
 	case h.accepted <- client:
-		<-v.gone
+		<-gone
 	case <-h.over:
-		c.Close()
+		transport(client).Close()
 	}
 }
 
-func (h *httpServer) certificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
-	s, found := h.port.sites.Load().find(hello.ServerName)
+func (pt *port) certificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+	s, found := pt.sites.Load().find(hello.ServerName, anyPath)
 	if !found {
-		h.port.countRefusal("unknown_host")
+		pt.countRefusal("unknown_host")
 		return nil, nil // crypto/tls sends the alert unrecognized_name
 	}
 	return s.rt.certificate(hello)
@@ -63,7 +73,18 @@ func (h *httpServer) certificate(hello *tls.ClientHelloInfo) (*tls.Certificate, 
 
 func (h *httpServer) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
 	ctx, sites := r.Context(), h.port.sites.Load()
-	s, found := sites.find(r.Host)
+	start := ctx.Value(prefaceKey{}).(preface)
+	if start.encrypted && r.TLS == nil { // with HTTP/2, net/http goes by the scheme that the client names
+		r.TLS = new(tls.ConnectionState)
+	}
+	s, found := sites.find(r.Host, cmp.Or(r.URL.Path, "/"))
+	if !found {
+		if _, named := sites.find(r.Host, anyPath); named {
+			h.port.countRefusal("unknown_path")
+			reject(rw, r, http.StatusNotFound, "no group serves this path; check listen.paths")
+			return
+		}
+	}
 	if sites.usesNames() {
 		if found && r.TLS == nil && s.listen.TLS == forestall.TLSTerminate { // the connection is older than the setting
 			rw.Header().Set("Connection", "close")
@@ -71,7 +92,7 @@ func (h *httpServer) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
 		}
 		if !found {
 			h.port.countRefusal("unknown_host")
-			http.Error(rw, "no group serves this host name on this address; check listen.hosts", http.StatusMisdirectedRequest)
+			reject(rw, r, http.StatusMisdirectedRequest, "no group serves this host name on this address; check listen.hosts")
 			return
 		}
 		var cancel context.CancelFunc
@@ -82,8 +103,8 @@ func (h *httpServer) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
 	if h.port.quiescing.Load() && r.Header.Get("Upgrade") == "" {
 		rw.Header().Set("Connection", "close")
 	}
-	start := ctx.Value(prefaceKey{}).(preface)
 	from := origin{Header: start.addressesFor(s.listen)}
+	from.proxied = from.Header != start.peer
 	switch s.listen.Affinity {
 	case forestall.AffinitySource:
 		from.affinity = sourceAffinity(forwardedClient(r.Header, from.Source.Addr(), s.listen))
@@ -91,7 +112,7 @@ func (h *httpServer) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
 		from.affinity = cookieAffinity(r, s.rt.cookieName())
 	}
 	*r = *r.WithContext(withOrigin(ctx, from)) // not a copy, which would miss undeclared trailers
-	if from.Header != start.peer {
+	if from.proxied {
 		r.RemoteAddr = from.Source.String()
 	}
 	s.rt.beginClient(ctx)

@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net"
@@ -28,7 +29,8 @@ func (rt *route) listen(ctx context.Context, now time.Time) time.Time {
 	here := s
 	if rt.port != nil && rt.port.address != want { // the new names were not authorized for the old address
 		here.listen = new(spec)
-		here.listen.Hosts = rt.port.sites.Load().hostsOf(rt)
+		old := rt.port.sites.Load().listenOf(rt)
+		here.listen.Hosts, here.listen.Paths = old.Hosts, old.Paths
 	}
 	if rt.port != nil && want != "" && !rt.port.put(here) {
 		rt.setPort(nil)
@@ -86,7 +88,7 @@ func (rt *route) listenError() error {
 	if rt.err != nil || rt.port == nil {
 		return rt.err
 	}
-	return rt.port.sites.Load().conflict(site{rt, &rt.now.Listen})
+	return cmp.Or(rt.port.sites.Load().conflict(site{rt, &rt.now.Listen}), rt.redirectError())
 }
 
 func samePort(a, b string) bool {

@@ -96,6 +96,9 @@ func (m *meter) inRequest(perRequest bool) bool {
 func (t *tally) meter(weighs bool, dialled time.Duration, now time.Time) *meter {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if dialled < 0 { // the connection is reused
+		dialled = t.rtt
+	}
 	if t.rtt == 0 || dialled < t.rtt {
 		t.rtt = max(dialled, 1)
 	}
@@ -155,14 +158,19 @@ func (m *meter) onResponse(chunk []byte) {
 // end records that the connection has closed. cut means that the endpoint closed it without a
 // response.
 func (m *meter) end(cut bool) {
+	if cut {
+		m.settle(balance.Failed)
+	} else {
+		m.settle(balance.GivenUp)
+	}
+}
+
+// settle gives the balancer the request's outcome, unless it has one.
+func (m *meter) settle(how balance.Outcome) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	switch {
-	case m.request == nil:
-	case cut:
-		m.requests.End(m.request, balance.Failed, time.Now())
-	default:
-		m.requests.End(m.request, balance.GivenUp, time.Now())
+	if m.request != nil {
+		m.requests.End(m.request, how, time.Now())
 	}
 }
 

@@ -136,8 +136,11 @@ func (w *httpRoute) startMirror(r *http.Request) chan<- requestResult {
 
 // sendMirror sends r and discards the response.
 func (w *httpRoute) sendMirror(r *http.Request) requestResult {
-	began := time.Now()
-	res, err := w.mirrorTransport.RoundTrip(r)
+	began, transport := time.Now(), w.mirrorTransport
+	if w.usesHTTP2(r) {
+		transport = w.mirrorHTTP2
+	}
+	res, err := transport.RoundTrip(r)
 	a := resultOf(began, res, err)
 	if err == nil {
 		io.Copy(io.Discard, io.LimitReader(res.Body, mirrorReadLimit))

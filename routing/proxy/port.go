@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"net"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -20,7 +19,8 @@ type port struct {
 	listener      net.Listener
 	closeListener func() error
 	sites         atomic.Pointer[siteTable] // never empty: open connections keep using the last route
-	http          func() *httpServer        // starts the server on first use
+	http, http2   func() *httpServer        // each starts its server on first use
+	goAway        context.CancelFunc        // makes HTTP/2 clients open no more streams
 	end           context.CancelFunc        // closes the HTTP connections
 	quiescing     atomic.Bool               // see Proxy.Quiesce
 }
@@ -33,7 +33,10 @@ func (p *Proxy) openPort(ctx context.Context, address string, first site) (*port
 	}
 	serving, end := context.WithCancel(ctx)
 	pt := &port{p: p, address: address, listener: l, closeListener: sync.OnceValue(l.Close), end: end}
-	pt.http = sync.OnceValue(func() *httpServer { return newHTTPServer(serving, pt) })
+	pt.http = sync.OnceValue(func() *httpServer { return newHTTPServer(serving, pt, nil) })
+	var welcome context.Context
+	welcome, pt.goAway = context.WithCancel(serving)
+	pt.http2 = sync.OnceValue(func() *httpServer { return newHTTPServer(serving, pt, welcome.Done()) })
 	pt.sites.Store(newSiteTable([]site{first}, nil))
 	p.ports[address] = pt
 	p.accepting.Add(1)
@@ -95,7 +98,7 @@ func (pt *port) accept(ctx context.Context) {
 			continue
 		}
 		sites := pt.sites.Load()
-		relayed := !slices.Contains([]string{forestall.ProtocolHTTP, forestall.ProtocolPostgres}, sites.all[0].listen.Protocol)
+		relayed := !sites.all[0].listen.IsHTTP() && !sites.all[0].listen.HoldsSessions()
 		if relayed {
 			p.relaying.Add(1)
 		}
@@ -125,8 +128,8 @@ func (pt *port) serve(ctx context.Context, c net.Conn, sites *siteTable) {
 		c.Close()
 	case err != nil:
 		pt.refuse(c, "protocol")
-	case first.listen.Protocol == forestall.ProtocolHTTP:
-		pt.http().serve(c, start, first.listen.TLS == forestall.TLSTerminate)
+	case first.listen.IsHTTP(), first.listen.Protocol == forestall.ProtocolDetect:
+		pt.serveHTTP(ctx, c, start, first.listen.TLS == forestall.TLSTerminate, !first.listen.IsHTTP())
 	default:
 		pt.relay(ctx, c, start)
 	}
@@ -134,7 +137,7 @@ func (pt *port) serve(ctx context.Context, c net.Conn, sites *siteTable) {
 
 // relay passes a connection to the site that its TLS server name selects.
 func (pt *port) relay(ctx context.Context, c net.Conn, start preface) {
-	s, found := pt.sites.Load().find(start.serverName)
+	s, found := pt.sites.Load().find(start.serverName, anyPath)
 	switch {
 	case !found:
 		pt.refuse(c, "unknown_host")

@@ -20,6 +20,7 @@ type preface struct {
 	peer       proxyproto.Header // the ends of the socket
 	header     proxyproto.Header // the ends according to the peer's PROXY protocol header
 	hasHeader  bool
+	encrypted  bool   // the router terminates TLS
 	serverName string // from the TLS ClientHello, with protocol tcp
 	unread     []byte // client data that was already read from the socket
 }
@@ -38,7 +39,7 @@ var errNoData = errors.New("the client sent no data")
 func readPreface(ctx context.Context, c net.Conn, sites *siteTable) (p preface, err error) {
 	p.peer = proxyproto.Between(c.RemoteAddr(), c.LocalAddr())
 	trusted := sites.anyTrusts(p.peer.Source.Addr())
-	needsName := sites.needsName() && sites.all[0].listen.Protocol != forestall.ProtocolHTTP
+	needsName := sites.needsName() && !sites.all[0].listen.IsHTTP()
 	if !trusted && !needsName {
 		return p, nil
 	}
@@ -104,6 +105,7 @@ func (helloConn) SetWriteDeadline(time.Time) error { return nil }
 // origin describes the client for which the router connects to an endpoint.
 type origin struct {
 	proxyproto.Header
+	proxied  bool      // the addresses are from a trusted proxy's PROXY header
 	affinity *affinity // nil without listen.affinity
 }
 

@@ -5,7 +5,7 @@
 //
 // The route's listen.protocol selects the mode. With tcp, each connection is relayed
 // to one endpoint, and only the start of the response is inspected, for an HTTP error
-// status. With http, each request is balanced separately, and read-only requests may
+// status. With http, each request or gRPC call is balanced separately, and read-only requests may
 // be retried, hedged or mirrored. With postgres, the router tracks the wire protocol
 // so that it can pause sessions between transactions and migrate them to a new primary
 // (docs/adr/0042).
@@ -130,7 +130,7 @@ func New(cfg Config) (*Proxy, error) {
 		restrictions: map[forestall.GroupID]restriction{}, abandoned: make(chan struct{}, 1), ports: map[string]*port{},
 		refused: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "forestall_router_refused_connections_total",
-			Help: "Client connections or requests that the router refused, by group and reason (limit, hold_full, no_endpoint, protocol, tls, late, unknown_host). The group is empty if none was selected on a shared address.",
+			Help: "Client connections or requests that the router refused, by group and reason (limit, hold_full, no_endpoint, protocol, tls, late, unknown_host, unknown_path). The group is empty if none was selected on a shared address.",
 		}, []string{"group", "reason"}),
 		ended: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "forestall_router_ended_sessions_total",
@@ -204,7 +204,7 @@ func (p *Proxy) reconcile(ctx context.Context, now time.Time) (next time.Time) {
 		r.fence()
 		r.settle(ctx)
 		r.closeAbandoned()
-		for _, t := range []time.Time{r.listen(ctx, now), r.drain(now)} {
+		for _, t := range []time.Time{r.listen(ctx, now), r.listenForRedirects(ctx, now), r.drain(now)} {
 			if !t.IsZero() && (next.IsZero() || t.Before(next)) {
 				next = t
 			}
@@ -291,6 +291,8 @@ type storedRoute struct {
 	// Address replaces Listen.Address if an older release would misroute clients, so that it
 	// opens no listener after a downgrade.
 	Address string `json:"gated_address,omitempty"`
+	// Address7 does the same for the settings of feature version 7.
+	Address7 string `json:"gated_address_7,omitempty"`
 }
 
 func (p *Proxy) load() ([]forestall.Route, error) {
@@ -313,7 +315,7 @@ func (p *Proxy) load() ([]forestall.Route, error) {
 	}
 	var out []forestall.Route
 	for _, r := range stored {
-		r.Listen.Address = cmp.Or(r.Address, r.Listen.Address)
+		r.Listen.Address = cmp.Or(r.Address7, r.Address, r.Listen.Address)
 		out = append(out, r.Route)
 		if err := check(r.Route); err != nil {
 			return nil, fmt.Errorf("%s: %w", p.cfg.File, err)
@@ -334,7 +336,9 @@ func (p *Proxy) writeRoutes() error {
 	var stored []storedRoute
 	for _, r := range p.declaredRoutes() {
 		s := storedRoute{Route: r}
-		if !routing.CanServe(0, r.Listen) {
+		if !routing.CanServe(6, r.Listen) {
+			s.Address7, s.Listen.Address = r.Listen.Address, ""
+		} else if !routing.CanServe(0, r.Listen) {
 			s.Address, s.Listen.Address = r.Listen.Address, ""
 		}
 		stored = append(stored, s)
@@ -360,12 +364,13 @@ var (
 )
 
 func (c *collector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{openDesc, totalDesc, failedDesc, bytesDesc, lostDesc, waitingDesc, offersDesc} {
+	for _, d := range []*prometheus.Desc{openDesc, totalDesc, failedDesc, bytesDesc, lostDesc, waitingDesc, offersDesc, responsesDesc, latencyDesc} {
 		ch <- d
 	}
 }
 
 func (c *collector) Collect(ch chan<- prometheus.Metric) {
+	(*Proxy)(c).collectResponses(ch)
 	for _, s := range (*Proxy)(c).Status() {
 		g := string(s.Group)
 		offers := 1.0

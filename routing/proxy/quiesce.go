@@ -44,6 +44,7 @@ func (p *Proxy) quiesceRoutes() (clients int) {
 			clients++
 		} else {
 			pt.closeListener()
+			pt.goAway()
 		}
 		clients += len(rt.links()) + int(rt.waiting.Load())
 	}

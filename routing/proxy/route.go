@@ -23,14 +23,16 @@ var relisten = backoff.Policy{Min: 500 * time.Millisecond, Max: 5 * time.Second}
 
 // route is one group's listener, endpoints and connections.
 type route struct {
-	p         *Proxy
-	group     forestall.GroupID
-	waiting   atomic.Int64
-	poll      chan struct{} // semaphore: one queued connection at a time polls the endpoints
-	weighed   atomic.Int64  // time of the last weight update, in Unix nanoseconds
-	adapts    atomic.Bool   // adaptive load balancing is on
-	requests  atomic.Uint64 // client connections, or requests with protocol http
-	warnedTLS atomic.Uint64 // route version of the last TLS warning
+	p           *Proxy
+	group       forestall.GroupID
+	waiting     atomic.Int64
+	poll        chan struct{}         // semaphore: one queued connection at a time polls the endpoints
+	weighed     atomic.Int64          // time of the last weight update, in Unix nanoseconds
+	adapts      atomic.Bool           // adaptive load balancing is on
+	requests    atomic.Uint64         // client connections, or requests with protocol http
+	speaksHTTP2 atomic.Bool           // the endpoints get all requests over HTTP/2
+	redirects   atomic.Pointer[route] // serves listen.redirect_from; only Run changes it
+	warnedTLS   atomic.Uint64         // route version of the last TLS warning
 
 	lifetime    context.Context // ends when the route is removed or the router stops
 	end         context.CancelFunc
@@ -48,6 +50,7 @@ type route struct {
 	tries       int                   // consecutive failed attempts to listen
 	reads       uint64                // counts reads, to select those that are mirrored
 	again       time.Time             // when to try to listen again
+	handOvers   []handOver            // oldest first
 	abandoned   []*link               // to be closed by Run
 	standby     *endpoint             // takes new connections during a diversion; it is in endpoints, but not in now
 
@@ -65,6 +68,7 @@ type endpoint struct {
 	active             atomic.Bool // it has a weight in the route and is not draining
 	seen               tally
 	mirror             mirror
+	pool               pool
 	logins             loginLimiter
 	full               atomic.Bool            // the server has no connection slots for early logins
 	turn               time.Time              // earliest time of the next connection during slow start; guarded by route.mu
@@ -89,16 +93,18 @@ func (e *endpoint) setActive(may bool) {
 		for d := range e.dials {
 			d.end()
 		}
+		e.pool.retire()
 	}
 }
 
-// link is one connection to an endpoint.
+// link is one connection to an endpoint, or one HTTP/2 stream.
 type link struct {
-	net.Conn
+	net.Conn              // nil if shared was already open
+	shared    *sharedConn // nil without HTTP/2
 	e         *endpoint
 	address   string
 	meter     *meter        // nil for a PostgreSQL session
-	dialled   time.Duration // connect time
+	dialled   time.Duration // connect time; negative if shared was already open
 	epoch     uint64        // epoch of the route that chose e
 	loginSlot *loginSlot    // nil if the link needs no login slot
 	held      atomic.Bool   // its session is paused between transactions and can outlive the link
@@ -145,7 +151,8 @@ func (rt *route) set(r forestall.Route) (bool, error) {
 	defer rt.mu.Unlock()
 	news, err := routing.Supersedes(r, rt.now)
 	if sameVersion(r, rt.now) { // the release before an upgrade stored it without the fields that it did not know
-		news = r.Listen.UnsupportedField(0) != "" && rt.now.Listen.UnsupportedField(0) == ""
+		news = r.Listen.UnsupportedField(0) != "" && r.Listen.UnsupportedField(0) != rt.now.Listen.UnsupportedField(0) ||
+			r.Listen.UnsupportedField(6) != "" && r.Listen.Address != "" && rt.now.Listen.Address == ""
 	}
 	if news {
 		rt.put(r, time.Now())
@@ -165,6 +172,10 @@ func (rt *route) put(r forestall.Route, now time.Time) {
 		}
 	}
 	rt.abandonReplaced(r)
+	rt.noteHandOvers(r)
+	if r.Listen.IsHTTP() || r.Listen.Protocol == forestall.ProtocolDetect { // otherwise open connections keep their protocol
+		rt.speaksHTTP2.Store(r.Listen.Protocol != forestall.ProtocolHTTP)
+	}
 	sameShares := slices.EqualFunc(r.Endpoints, rt.now.Endpoints, func(a, b forestall.Endpoint) bool {
 		return a.Resource == b.Resource && a.Address == b.Address && a.Weight == b.Weight && a.Draining == b.Draining
 	}) && !slices.ContainsFunc(rt.balance.Ends, func(s balance.Endpoint) bool { return s.Near > 0 })

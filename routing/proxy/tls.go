@@ -136,8 +136,8 @@ func (rt *route) checkTLSFiles(l forestall.ListenSpec) error {
 	return nil
 }
 
-func terminate(c net.Conn, protocol string, certificate func(*tls.ClientHelloInfo) (*tls.Certificate, error)) *tls.Conn {
-	return tls.Server(c, &tls.Config{MinVersion: tls.VersionTLS12, NextProtos: []string{protocol}, GetCertificate: certificate, SessionTicketsDisabled: true})
+func terminate(c net.Conn, certificate func(*tls.ClientHelloInfo) (*tls.Certificate, error), protocols ...string) *tls.Conn {
+	return tls.Server(c, &tls.Config{MinVersion: tls.VersionTLS12, NextProtos: protocols, GetCertificate: certificate, SessionTicketsDisabled: true})
 }
 
 // transport returns the raw connection underneath a client's TLS connection.
@@ -190,6 +190,9 @@ func (rt *route) dialBackend(ctx context.Context, address string) (net.Conn, err
 	config, err := rt.backendConfig(l, address)
 	if err == nil && l.Protocol == forestall.ProtocolPostgres {
 		err = requestTLS(ctx, raw)
+	}
+	if err == nil && callOf(ctx).http2 {
+		config.NextProtos = []string{"h2"}
 	}
 	c := tls.Client(raw, config)
 	if err == nil {

@@ -48,7 +48,7 @@ func (rt *route) readStartup(client net.Conn, mode string) (net.Conn, hello, err
 			return client, h, err
 		}
 	}
-	client = terminate(client, "postgresql", rt.certificate)
+	client = terminate(client, rt.certificate, "postgresql")
 	h, err = readHello(client, false)
 	return client, h, err
 }

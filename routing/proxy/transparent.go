@@ -3,6 +3,7 @@ package proxy
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"io"
 	"maps"
 	"net"
@@ -16,6 +17,8 @@ import (
 	"time"
 
 	"golang.org/x/net/http/httpguts"
+
+	"github.com/forestall/forestall/api/forestall"
 )
 
 // This file undoes the changes that net/http and httputil.ReverseProxy make to a
@@ -36,7 +39,7 @@ const drainMax = 256 << 10
 // proxy base, without net/http's default changes to the messages.
 func (w *httpRoute) transparent(base httputil.ReverseProxy) http.HandlerFunc {
 	return func(rw http.ResponseWriter, r *http.Request) {
-		_ = http.NewResponseController(rw).EnableFullDuplex() // always supported by HTTP/1
+		_ = http.NewResponseController(rw).EnableFullDuplex() // always supported
 		out, proxy := &responseRelay{ResponseWriter: rw}, base
 		proxy.FlushInterval = -1
 		proxy.Rewrite = func(r *httputil.ProxyRequest) {
@@ -69,8 +72,22 @@ func (w *httpRoute) rewrite(r *httputil.ProxyRequest) {
 		out.Del("Upgrade")
 		out.Del("Connection")
 	}
-	if from, err := netip.ParseAddrPort(r.In.RemoteAddr); err != nil || !w.rt.spec().Listen.Trusts(from.Addr()) {
-		r.SetXForwarded()
+	if strings.HasPrefix(u.Opaque, "//") && w.usesHTTP2(r.Out) { // net/http removes the scheme and the host
+		r.Out.Host = cmp.Or(r.Out.Host, u.Host)
+		u.Opaque = "//" + r.Out.Host + u.Opaque
+	}
+	listen := w.rt.spec().Listen
+	if listen.Protocol == forestall.ProtocolDetect { // the spec has not asked for an HTTP router
+		for _, name := range forwardingHeaders {
+			out[name] = in[name]
+		}
+		return
+	}
+	if from, err := netip.ParseAddrPort(r.In.RemoteAddr); err != nil || !listen.Trusts(from.Addr()) {
+		// A proxy that sends a PROXY header may not read HTTP, so the other headers could be the client's own.
+		if r.SetXForwarded(); originOf(r.In.Context()).proxied && strings.EqualFold(in.Get("X-Forwarded-Proto"), "https") {
+			out.Set("X-Forwarded-Proto", "https")
+		}
 		return
 	}
 	out["X-Forwarded-For"] = in["X-Forwarded-For"]
@@ -99,7 +116,7 @@ type upload struct {
 }
 
 func newUpload(r *httputil.ProxyRequest) *upload {
-	if r.Out.Trailer == nil {
+	if r.Out.Trailer == nil && r.In.ProtoMajor == 1 { // over HTTP/2, only declared trailers arrive
 		r.Out.Trailer = http.Header{}
 	}
 	return &upload{ReadCloser: r.Out.Body, in: r.In, trailer: r.Out.Trailer, expects: r.In.Header.Get("Expect") != "", decided: make(chan struct{}, 1)}
@@ -115,7 +132,7 @@ func (u *upload) Read(b []byte) (int, error) {
 		}
 	}
 	n, err := u.ReadCloser.Read(b)
-	if err == io.EOF && !u.complete.Swap(true) {
+	if err == io.EOF && !u.complete.Swap(true) && len(u.in.Trailer) > 0 {
 		maps.Copy(u.trailer, u.in.Trailer)
 		for _, name := range forwardingHeaders {
 			delete(u.trailer, name)
@@ -129,12 +146,24 @@ type responseRelay struct {
 	http.ResponseWriter
 	upload *upload // nil if the request has no body
 	drain  bool    // read the rest of the body after the response, to reuse the connection
+	// trailersOnly marks a gRPC response whose status is in its headers. They must end the stream.
+	trailersOnly bool
+}
+
+func (r *responseRelay) FlushError() error {
+	if r.trailersOnly {
+		return nil
+	}
+	return http.NewResponseController(r.ResponseWriter).Flush()
 }
 
 func (r *responseRelay) Unwrap() http.ResponseWriter { return r.ResponseWriter }
 
 func (r *responseRelay) WriteHeader(status int) {
 	h, final := r.Header(), status >= http.StatusOK
+	if r.trailersOnly = final && h[grpcStatus] != nil && isGRPC(h); r.trailersOnly {
+		h["Content-Length"] = nil
+	}
 	if status == http.StatusNotModified {
 		respell(h, "Content-Type")
 		respell(h, "Content-Length")
@@ -144,7 +173,7 @@ func (r *responseRelay) WriteHeader(status int) {
 			h[name] = nil // stops net/http from generating it
 		}
 	}
-	if final && r.upload != nil && !r.upload.complete.Load() {
+	if final && r.upload != nil && !r.upload.complete.Load() && r.upload.in.ProtoMajor == 1 {
 		in := r.upload.in
 		if r.drain = in.ContentLength > 0 && in.ContentLength <= drainMax && in.Header.Get("Expect") == ""; !r.drain {
 			h.Set("Connection", "close") // the rest of the body may never be read

@@ -4,25 +4,16 @@ package proxyproto
 
 import (
 	"bufio"
+	"bytes"
 	"context"
-	"encoding/binary"
 	"errors"
-	"fmt"
-	"io"
 	"net"
 	"net/netip"
-	"slices"
-	"strings"
+
+	wire "github.com/pires/go-proxyproto"
 )
 
-const (
-	signatureV1 = "PROXY "
-	signatureV2 = "\r\n\r\n\x00\r\nQUIT\n"
-	maxLineV1   = 107
-
-	commandLocal, commandProxy = 0x20, 0x21
-	familyTCP4, familyTCP6     = 0x11, 0x21
-)
+const maxLineV1 = 107
 
 // Errors of Read.
 var (
@@ -49,100 +40,36 @@ func plain(a netip.AddrPort) netip.AddrPort {
 
 // Encode returns the header in the given version, "v1" or "v2".
 func (h Header) Encode(version string) []byte {
-	from, to := h.Source.Addr(), h.Destination.Addr()
-	if !from.IsValid() || !to.IsValid() {
-		if version == "v1" {
-			return []byte(signatureV1 + "UNKNOWN\r\n")
-		}
-		return append([]byte(signatureV2), commandLocal, 0, 0, 0)
-	}
-	name, family := "TCP4", byte(familyTCP4)
-	if from.Is6() || to.Is6() {
-		name, family, from, to = "TCP6", familyTCP6, netip.AddrFrom16(from.As16()), netip.AddrFrom16(to.As16())
-	}
+	number := byte(2)
 	if version == "v1" {
-		return fmt.Appendf(nil, "%s%s %s %s %d %d\r\n", signatureV1, name, from, to, h.Source.Port(), h.Destination.Port())
+		number = 1
 	}
-	body := append(from.AsSlice(), to.AsSlice()...)
-	body = binary.BigEndian.AppendUint16(body, h.Source.Port())
-	body = binary.BigEndian.AppendUint16(body, h.Destination.Port())
-	return slices.Concat([]byte(signatureV2), []byte{commandProxy, family, 0, byte(len(body))}, body)
+	// Invalid addresses give a header without any, so Format cannot fail.
+	encoded, _ := wire.HeaderProxyFromAddrs(number, net.TCPAddrFromAddrPort(h.Source), net.TCPAddrFromAddrPort(h.Destination)).Format()
+	return encoded
 }
 
-// Read consumes a header of either version. It returns ErrAbsent, and consumes nothing, as soon
-// as a byte differs from both signatures.
+// Read consumes a header of either version. If there is none, it returns ErrAbsent and consumes nothing.
 func Read(r *bufio.Reader) (Header, error) {
-	for n := 1; ; n++ {
+	for n := 1; n <= maxLineV1; n++ { // the library rejects a line that arrives in pieces
 		b, err := r.Peek(n)
-		switch start := string(b); {
-		case err != nil:
-			return Header{}, err
-		case start == signatureV1:
-			return readV1(r)
-		case start == signatureV2:
-			return readV2(r)
-		case !strings.HasPrefix(signatureV1, start) && !strings.HasPrefix(signatureV2, start):
-			return Header{}, ErrAbsent
-		}
-	}
-}
-
-func readV1(r *bufio.Reader) (Header, error) {
-	line, err := r.ReadSlice('\n')
-	text, complete := strings.CutSuffix(string(line), "\r\n")
-	if !complete || len(line) > maxLineV1 {
-		return Header{}, errors.Join(ErrMalformed, err)
-	}
-	words := strings.Split(text, " ")
-	if words[1] == "UNKNOWN" {
-		return Header{}, nil
-	}
-	if len(words) != 6 || words[1] != "TCP4" && words[1] != "TCP6" {
-		return Header{}, ErrMalformed
-	}
-	var ends [2]netip.AddrPort
-	for i := range ends {
-		a, err := netip.ParseAddrPort(net.JoinHostPort(words[2+i], words[4+i]))
-		if err != nil || a.Addr().Is4() != (words[1] == "TCP4") {
-			return Header{}, ErrMalformed
-		}
-		ends[i] = plain(a)
-	}
-	return Header{ends[0], ends[1]}, nil
-}
-
-func readV2(r *bufio.Reader) (Header, error) {
-	var head [16]byte
-	if _, err := io.ReadFull(r, head[:]); err != nil {
-		return Header{}, err
-	}
-	command, family, length := head[12], head[13], int(binary.BigEndian.Uint16(head[14:]))
-	size := 0 // of one address
-	switch {
-	case command == commandLocal:
-	case command != commandProxy, family>>4 > 3, family&0xf > 2:
-		return Header{}, ErrMalformed
-	case family == familyTCP4:
-		size = net.IPv4len
-	case family == familyTCP6:
-		size = net.IPv6len
-	}
-	var ends [2]netip.AddrPort
-	if size > 0 {
-		if length < 2*size+4 {
-			return Header{}, ErrMalformed
-		}
-		body, err := r.Peek(2*size + 4)
 		if err != nil {
 			return Header{}, err
 		}
-		for i := range ends {
-			ip, _ := netip.AddrFromSlice(body[i*size:][:size])
-			ends[i] = netip.AddrPortFrom(ip.Unmap(), binary.BigEndian.Uint16(body[2*size+2*i:]))
+		if b[n-1] == '\n' || !bytes.HasPrefix(b, wire.SIGV1[:min(n, len(wire.SIGV1))]) {
+			break
 		}
 	}
-	_, err := r.Discard(length) // including any extensions (TLVs)
-	return Header{ends[0], ends[1]}, err
+	h, err := wire.Read(r)
+	if errors.Is(err, wire.ErrNoProxyProtocol) {
+		return Header{}, ErrAbsent
+	} else if err != nil {
+		return Header{}, errors.Join(ErrMalformed, err)
+	}
+	if source, destination, ok := h.TCPAddrs(); ok && h.Command.IsProxy() {
+		return Between(source, destination), nil
+	}
+	return Header{}, nil
 }
 
 type expectedAt string

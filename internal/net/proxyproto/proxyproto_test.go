@@ -10,6 +10,8 @@ import (
 	"testing/iotest"
 )
 
+const signatureV2 = "\r\n\r\n\x00\r\nQUIT\n"
+
 func read(input string) (h Header, rest string, err error) {
 	r := bufio.NewReader(iotest.OneByteReader(strings.NewReader(input)))
 	h, err = Read(r)

@@ -1,0 +1,63 @@
+package proxy
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/forestall/forestall/api/forestall"
+)
+
+// listenForRedirects is like listen, for listen.redirect_from. That address is served by a second route,
+// which has no endpoints.
+func (rt *route) listenForRedirects(ctx context.Context, now time.Time) time.Time {
+	r, second := rt.spec(), rt.redirects.Load()
+	if r.Listen.RedirectFrom == "" || r.Listen.Address == "" {
+		rt.stopRedirects()
+		return time.Time{}
+	}
+	r = forestall.Route{Group: r.Group, Version: r.Version, Epoch: r.Epoch, Listen: r.Listen.Redirect()}
+	if second == nil {
+		second = newRoute(rt.p, r)
+		second.httpHandler = func() http.Handler { return http.HandlerFunc(rt.redirect) }
+		rt.redirects.Store(second)
+	}
+	_, _ = second.set(r) // it has the versions of rt, which never decrease
+	return second.listen(ctx, now)
+}
+
+func (rt *route) stopRedirects() {
+	if second := rt.redirects.Swap(nil); second != nil {
+		second.setPort(nil)
+		second.shut()
+	}
+}
+
+func (rt *route) redirectError() error {
+	second := rt.redirects.Load()
+	if second == nil {
+		return nil
+	}
+	second.mu.Lock()
+	defer second.mu.Unlock()
+	if err := second.listenError(); err != nil {
+		return fmt.Errorf("listen.redirect_from: %w", err)
+	}
+	return nil
+}
+
+// redirect sends the client to the same host and path at the route's address.
+func (rt *route) redirect(rw http.ResponseWriter, r *http.Request) {
+	name := (&url.URL{Host: r.Host}).Hostname()
+	if name == "" || r.URL.Opaque != "" || r.URL.Path == "*" {
+		http.Error(rw, "use HTTPS", http.StatusBadRequest)
+		return
+	}
+	_, number, _ := net.SplitHostPort(rt.spec().Listen.Address)
+	rw.Header().Set("Location", "https://"+strings.TrimSuffix(net.JoinHostPort(name, number), ":443")+r.URL.RequestURI())
+	rw.WriteHeader(http.StatusPermanentRedirect)
+}
