@@ -22,7 +22,7 @@ func checkHostNames(c Caller, need Access, s State, req proto.Message) error {
 	for _, name := range addedHostNames(s, r.GetSpec()) {
 		for other := range s.Groups() {
 			l := other.Spec.Listen
-			if l == nil || l.Address != r.GetSpec().GetListen().GetAddress() || !slices.ContainsFunc(l.Hosts, func(h string) bool { return hostCovers(h, name) || hostCovers(name, h) }) {
+			if l == nil || !sharesAddress(l, r.GetSpec().GetListen()) || !slices.ContainsFunc(l.Hosts, func(h string) bool { return hostCovers(h, name) || hostCovers(name, h) }) {
 				continue
 			}
 			if !c.hasRole(need, func(b forestall.RoleBinding) bool {
@@ -36,12 +36,19 @@ func checkHostNames(c Caller, need Access, s State, req proto.Message) error {
 	return nil
 }
 
+func sharesAddress(a *forestall.ListenSpec, b *forestallpb.ListenSpec) bool {
+	return slices.ContainsFunc([]string{a.Address, a.RedirectFrom}, func(at string) bool {
+		return at != "" && (at == b.GetAddress() || at == b.GetRedirectFrom())
+	})
+}
+
 // addedHostNames returns the names of spec that its group does not serve yet on the same
-// address and nodes.
+// addresses, paths and nodes.
 func addedHostNames(s State, spec *forestallpb.GroupSpec) []string {
 	g, _ := s.Group(forestall.GroupID(spec.GetId()))
 	old, next := g.Spec.Listen, spec.GetListen()
-	if old == nil || old.Address != next.GetAddress() || !slices.EqualFunc(old.Nodes, next.GetNodes(), func(a forestall.NodeID, b string) bool { return string(a) == b }) {
+	if old == nil || old.Address != next.GetAddress() || old.RedirectFrom != next.GetRedirectFrom() || !slices.Equal(old.Paths, next.GetPaths()) ||
+		!slices.EqualFunc(old.Nodes, next.GetNodes(), func(a forestall.NodeID, b string) bool { return string(a) == b }) {
 		return next.GetHosts()
 	}
 	return slices.DeleteFunc(slices.Clone(next.GetHosts()), func(name string) bool { return slices.Contains(old.Hosts, name) })

@@ -43,3 +43,24 @@ func TestLimitedRoleCannotOverlapHostNamesOfOtherGroups(t *testing.T) {
 		}
 	}
 }
+
+func TestLimitedRoleCannotTakePathsOrRedirectsOfOtherGroups(t *testing.T) {
+	s := siteState{groups: map[forestall.GroupID]forestall.Group{}}
+	for id, l := range map[forestall.GroupID]forestall.ListenSpec{"bank": {RedirectFrom: ":80"}, "shop": {Paths: []string{"/shop"}}} {
+		l.Address, l.Hosts = ":443", []string{"bank.test"}
+		s.groups[id] = forestall.Group{Spec: forestall.GroupSpec{ID: id, Home: "east", Listen: &l}}
+	}
+	limited := Caller{Name: "team", Scope: &forestall.AccessScope{Roles: []forestall.RoleBinding{{Role: string(Operator), Groups: []string{"shop"}}}}}
+	for l, denied := range map[*forestallpb.ListenSpec]bool{
+		{Address: ":443", Paths: []string{"/shop"}}:                       false,
+		{Address: ":443", Paths: []string{"/login"}}:                      true,
+		{Address: ":80", Paths: []string{"/shop"}}:                        true,
+		{Address: ":8443", RedirectFrom: ":80", Paths: []string{"/shop"}}: true,
+	} {
+		l.Hosts = []string{"bank.test"}
+		req := &forestallpb.ApplyGroupRequest{Spec: &forestallpb.GroupSpec{Id: "shop", Home: "east", Listen: l}}
+		if err := checkScope(limited, Operator, s, "/ApplyGroup", req); errors.Is(err, forestall.ErrPermissionDenied) != denied {
+			t.Errorf("%v: %v", l, err)
+		}
+	}
+}

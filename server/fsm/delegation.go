@@ -342,7 +342,7 @@ func (t *tx) returnGroup(c ReturnGroup) error {
 	g.MovedAt, g.CoolDownUntil, g.DrilledAt = local.MovedAt, local.CoolDownUntil, local.DrilledAt
 	g.ControlLoss = relaxedControlLoss(local, g.Spec)
 	g.ControlLoss.SiteOnly = true // the datacenter has listed only its own members
-	local.Route.Version, local.Route.Listen = max(local.Route.Version, g.Route.Version)+1, listenOf(g.Spec)
+	local.Route.Version, local.Route.Listen = max(local.Route.Version, g.Route.Version)+1, t.ListenOf(g.Spec)
 	g.Route = local.Route
 	t.cluster.EpochFloor = max(t.cluster.EpochFloor, g.Epoch, g.Taken)
 	t.putGroupRecord(g)

@@ -77,7 +77,7 @@ func (t *tx) putGroup(c PutGroup) error {
 // differ from the spec, so that routers apply them without waiting for a move.
 func (t *tx) applyListen(id forestall.GroupID) {
 	g, _ := t.Group(id)
-	want := listenOf(g.Spec)
+	want := t.ListenOf(g.Spec)
 	if !t.Has(Availability) || len(g.Route.Endpoints) == 0 && g.ExternalPrimary() == "" || reflect.DeepEqual(want, g.Route.Listen) {
 		return
 	}
@@ -87,13 +87,16 @@ func (t *tx) applyListen(id forestall.GroupID) {
 	t.emitRoute(g.Route, "")
 }
 
-// listenOf returns the listen settings that a route of the group should have.
-func listenOf(spec forestall.GroupSpec) forestall.ListenSpec {
+// ListenOf returns the listen settings that a route of the group should have.
+func (s State) ListenOf(spec forestall.GroupSpec) forestall.ListenSpec {
 	if spec.Listen == nil {
 		return forestall.ListenSpec{}
 	}
 	l := *spec.WithDefaults().Listen
 	l.BackendTLS = spec.BackendTLS()
+	if s.Has(RequestRouting) && spec.ImpliesGRPC() {
+		l.Protocol = forestall.ProtocolDetect
+	}
 	return l
 }
 

@@ -68,3 +68,22 @@ func TestGroupsShareAnAddressByHostName(t *testing.T) {
 		}
 	}
 }
+
+func TestGroupsShareANameByPathAndAPortForRedirects(t *testing.T) {
+	r, first, second := newReplica(t), spec("shop", forestall.Multi), spec("api", forestall.Multi)
+	r.world()
+	r.s.cluster.Rules = Newest
+	first.Listen = &forestall.ListenSpec{Address: ":443", RedirectFrom: ":80", Protocol: "http", TLS: "terminate", Hosts: []string{"shop.test"}}
+	r.must(PutGroup{Spec: first})
+	for want, edit := range map[string]func(*forestall.ListenSpec){
+		"":                          func(l *forestall.ListenSpec) { l.Paths, l.Protocol = []string{"/api"}, "grpc" },
+		"remove it from group shop": func(l *forestall.ListenSpec) { l.Paths = []string{"/api", "//"} },
+		"serves it on :80":          func(l *forestall.ListenSpec) { l.Address, l.RedirectFrom, l.TLS = ":80", "", "" },
+	} {
+		second.Listen = new(*first.Listen)
+		edit(second.Listen)
+		if errs := (&tx{State: r.s}).checkSpec(second); (len(errs) == 0) != (want == "") || !strings.Contains(fmt.Sprint(errs), want) {
+			t.Errorf("%+v: %v, want %q", second.Listen, errs, want)
+		}
+	}
+}

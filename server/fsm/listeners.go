@@ -31,7 +31,7 @@ func (t *tx) checkListeners(spec forestall.GroupSpec, bad func(field, value, rem
 				switch {
 				case !both:
 				case len(spec.Listen.Hosts) > 0 && len(other.Spec.Listen.Hosts) > 0:
-					checkSharing(*spec.Listen, other.Spec, bad)
+					checkSharing(own.Field, settingsAt(spec, own), settingsAt(other.Spec, l), other.Spec.ID, bad)
 				case t.Has(SharedListeners) && spec.Kind != forestall.Database && other.Spec.Kind != forestall.Database:
 					bad(own.Field, own.Address, remedy+"; to share it, set listen.hosts in both groups")
 				default:
@@ -42,18 +42,29 @@ func (t *tx) checkListeners(spec forestall.GroupSpec, bad func(field, value, rem
 	}
 }
 
-// checkSharing reports why a router could not serve own and the other group on one port.
-func checkSharing(own forestall.ListenSpec, other forestall.GroupSpec, bad func(field, value, remedy string)) {
-	l := other.Listen
+// settingsAt returns the settings with which routers serve one of the listeners of spec.
+func settingsAt(spec forestall.GroupSpec, at forestall.Listener) forestall.ListenSpec {
+	if at.Address == spec.Listen.RedirectFrom {
+		return spec.Listen.Redirect()
+	}
+	return *spec.Listen
+}
+
+// checkSharing reports why a router could not serve own, whose address is in field, on one port with
+// the listener l of another group.
+func checkSharing(field string, own, l forestall.ListenSpec, other forestall.GroupID, bad func(field, value, remedy string)) {
 	if own.Address != l.Address {
-		bad("listen.address", own.Address, fmt.Sprintf("write %s to share the port with group %s, or use another port", l.Address, other.ID))
+		bad(field, own.Address, fmt.Sprintf("write %s to share the port with group %s, or use another port", l.Address, other))
 	}
 	if own.Mode() != l.Mode() {
-		bad("listen.address", own.Address, fmt.Sprintf("use another port, or the settings of group %s, which shares this one (%s)", other.ID, l.Mode()))
+		bad(field, own.Address, fmt.Sprintf("use another port, or the settings of group %s, which shares this one (%s)", other, l.Mode()))
+	}
+	if taken := l.Prefixes(); !slices.ContainsFunc(own.Prefixes(), func(p string) bool { return slices.Contains(taken, p) }) {
+		return
 	}
 	for i, name := range own.Hosts {
 		if slices.ContainsFunc(l.Hosts, func(h string) bool { return forestall.CanonicalHost(h) == forestall.CanonicalHost(name) }) {
-			bad(fmt.Sprintf("listen.hosts[%d]", i), name, fmt.Sprintf("use another name, or first remove it from group %s, which serves it on %s", other.ID, l.Address))
+			bad(fmt.Sprintf("listen.hosts[%d]", i), name, fmt.Sprintf("use another name, or first remove it from group %s, which serves it on %s", other, l.Address))
 		}
 	}
 }

@@ -582,7 +582,7 @@ func (t *tx) recoveredRoute(g forestall.Group, all []forestall.Resource) foresta
 	}
 	route := forestall.Route{Group: g.Spec.ID, Epoch: g.Epoch, Version: max(g.Route.Version+1, t.index)}
 	if t.Has(Availability) {
-		route.Listen = listenOf(g.Spec)
+		route.Listen = t.ListenOf(g.Spec)
 	}
 	for _, r := range all {
 		weight, routed := was[r.ID]

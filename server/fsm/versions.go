@@ -137,6 +137,10 @@ const (
 
 	// ImpairedMoves treats a switchover from an impaired instance like one of ShutdownHandOver.
 	ImpairedMoves FeatureVersion = 7
+	// RequestRouting balances the calls of a service that has a gRPC probe and names no protocol.
+	RequestRouting FeatureVersion = 7
+	// ProvenRollouts fails a rollout that has become a failover to an unproven release.
+	ProvenRollouts FeatureVersion = 7
 	// LostCommits enables NoteLostCommits (docs/adr/0150).
 	LostCommits FeatureVersion = 7
 	// PowerRecords enables SetPower (docs/adr/0328).

@@ -57,7 +57,7 @@ type View struct {
 	Serving map[forestall.GroupID]bool
 	// ShuttingDown holds when each of the group's nodes announced its shutdown, if it has.
 	ShuttingDown map[forestall.NodeID]time.Time
-	// Unused is true if the group has had no client traffic since shortly before the operation.
+	// Unused is true if the group has had no client traffic for a while.
 	Unused bool
 	// Contact holds the connection times of the group's nodes and of a VM's destination.
 	Contact map[forestall.NodeID]Contact
@@ -525,8 +525,7 @@ func (r run) route(next forestall.Route, epoch uint64) fsm.PutRoute {
 	}
 	next.Group, next.Version, next.Epoch = r.op.Group, r.g.Route.Version+1, epoch
 	if r.spec.Listen != nil {
-		next.Listen = *r.spec.Listen
-		next.Listen.BackendTLS = r.spec.BackendTLS()
+		next.Listen = r.s.ListenOf(r.spec)
 	}
 	return fsm.PutRoute{Route: next, Operation: r.op.ID}
 }

@@ -275,6 +275,8 @@ func (r run) missingVerdict() (why, behind string) {
 	case r.dst.Health != forestall.Healthy: // an unhealthy instance cannot take more traffic
 		missing = fmt.Sprintf("%s is %s: %s", r.dst.ID, r.dst.Health, r.dst.Reason)
 	case r.skipsAnalysis():
+	case r.v.Verdict.Untested:
+		missing = fmt.Sprintf("clients use the old release, but none has reached %s; use a larger first step, listen.protocol: http for long-lived HTTP or gRPC connections, or --steps 100 to skip the analysis", r.dst.ID)
 	case r.v.Verdict.Judgement != forestall.Pass && len(routing.Peers(r.g.Route, r.dst.ID)) > 0: // above half of the traffic, the new release has no peer to compare with, and has already passed
 		if missing = r.v.Verdict.Why; r.verb() == "mirror" {
 			missing += "; only GET and HEAD requests through the group's routers are mirrored; omit --mirror if there are none"

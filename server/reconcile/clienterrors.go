@@ -23,6 +23,11 @@ type clientErrors struct {
 	dst, others canary.Count // in the current step
 	reference   canary.Count // the other instances, during the whole operation
 	lifetime    canary.Count // the other instances, since the routers started
+
+	bytes map[endpointKey]uint64 // each router's counter, which also shows the use of long-lived connections
+	// reached is true once the destination has had a client, and bypassed if another instance has since the
+	// destination got a weight.
+	reached, bypassed bool
 }
 
 func addCount(to *canary.Count, more canary.Count) {
@@ -32,7 +37,7 @@ func addCount(to *canary.Count, more canary.Count) {
 // observe counts the requests since the previous call.
 func (c *clientErrors) observe(routers map[forestall.NodeID]forestall.RouterStatus, op forestall.Operation) {
 	if c.last == nil {
-		c.last = map[endpointKey]canary.Count{}
+		c.last, c.bytes = map[endpointKey]canary.Count{}, map[endpointKey]uint64{}
 	}
 	if c.step != op.Step {
 		c.step, c.dst, c.others = op.Step, canary.Count{}, canary.Count{}
@@ -41,7 +46,9 @@ func (c *clientErrors) observe(routers map[forestall.NodeID]forestall.RouterStat
 		for _, e := range st.Endpoints {
 			at, now := endpointKey{node, e.Resource}, canary.Count{Total: e.Total + e.Failed, Failed: e.Failed + e.Errors}
 			old, known := c.last[at]
-			c.last[at] = now
+			c.reached = c.reached || e.Resource == op.Destination && e.Total > 0
+			c.bypassed = c.bypassed || known && op.Weight > 0 && (now.Total > old.Total || e.Bytes > c.bytes[at])
+			c.last[at], c.bytes[at] = now, e.Bytes
 			if !known && e.Resource != op.Destination {
 				addCount(&c.lifetime, now)
 			}
@@ -91,6 +98,7 @@ func (c *clientErrors) apply(v forestall.Verdict, maxPercent float64) forestall.
 		return forestall.Verdict{Judgement: forestall.Fail, Why: why}
 	case c.dst.Total == 0:
 		v.Why += "; no client request reached it in this step"
+		v.Untested = c.bypassed && !c.reached
 	}
 	return v
 }

@@ -65,3 +65,24 @@ func TestClientErrorsAreDetectedWhenDestinationHasAllTraffic(t *testing.T) {
 		}
 	}
 }
+
+func TestCanaryWithoutClientsIsUntestedOnlyIfTheOthersHaveSome(t *testing.T) {
+	for name, c := range map[string]struct {
+		src, dst forestall.EndpointStatus
+		untested bool
+	}{
+		"an idle group":                {},
+		"long-lived connections":       {src: forestall.EndpointStatus{Bytes: 9000}, untested: true},
+		"requests for the old release": {src: forestall.EndpointStatus{Total: 3}, untested: true},
+		"requests for both":            {src: forestall.EndpointStatus{Total: 3}, dst: forestall.EndpointStatus{Total: 1}},
+	} {
+		var clients clientErrors
+		c.src.Resource, c.dst.Resource = "shop-1", "shop-2"
+		for _, endpoints := range [][]forestall.EndpointStatus{{{Resource: "shop-1"}}, {c.src, c.dst}} {
+			clients.observe(map[forestall.NodeID]forestall.RouterStatus{"e1": {Endpoints: endpoints}}, forestall.Operation{Destination: "shop-2", Step: "ramp-25", Weight: 25})
+		}
+		if v := clients.apply(forestall.Verdict{Judgement: forestall.Pass}, 1); v.Untested != c.untested {
+			t.Errorf("%s: %+v", name, v)
+		}
+	}
+}

@@ -135,7 +135,7 @@ func (l *Loop) view(s fsm.State, group forestall.GroupID, tasks ...forestall.Tas
 	v.Routers, v.Connected = l.cfg.Seen.AllRouters(group, operation.Routers(s, g.Spec)), map[forestall.NodeID]bool{}
 	v.SourceFails, v.ShuttingDown = l.sourceFails(s, g), map[forestall.NodeID]time.Time{}
 	op, _ := s.Operation(g.Operation)
-	v.Unused = l.clock.Sub(l.cfg.Since) > unusedAfter && l.cfg.Seen.LastTraffic(group).Before(op.CreatedAt.Add(-unusedAfter))
+	v.Unused = l.clock.Sub(l.cfg.Since) > unusedAfter && l.cfg.Seen.LastTraffic(group).Before(l.clock.Add(-unusedAfter))
 	if op.Node != "" {
 		v.Guest = l.cfg.Seen.Guest(op.Source, l.clock)
 		v.Contact[op.Node] = l.contact(op.Node)
