@@ -143,7 +143,7 @@ func (r *Report) identity(dir, renew string) {
 	}
 }
 
-// CertificateFile checks the first certificate in a PEM file.
+// CertificateFile checks the first certificate in a PEM file. The remedy applies to its expiry.
 func (r *Report) CertificateFile(path, remedy string) {
 	data, err := os.ReadFile(path)
 	if block, _ := pem.Decode(data); block != nil {
@@ -153,7 +153,7 @@ func (r *Report) CertificateFile(path, remedy string) {
 			return
 		}
 	}
-	r.Problem(Failed, "certificates", path, cmp.Or(err, errors.New("the file contains no PEM certificate")).Error(), remedy)
+	r.Problem(Failed, "certificates", path, cmp.Or(err, errors.New("the file contains no PEM certificate")).Error(), "check the path, and that it names a readable PEM certificate")
 }
 
 // KeyFile checks that a key, if it exists, is private.
