@@ -105,7 +105,7 @@ func TestExplainLeadsWithRouteFaultWhenNoOperationRuns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := troubledShop(t)
 		s.Advance("op-9", "done", "")
-		const want = "shop is Degraded, but node node-1 cannot serve its route: listen tcp 127.0.0.1:7000: address already in use\n"
+		const want = "shop-east-1 is Degraded: 3 of 5 scores over 40\nshop is Degraded, but node node-1 cannot serve its route: listen tcp 127.0.0.1:7000: address already in use\n"
 		if r := runCLI(t.Context(), s, admin, "", false, "explain", "shop"); !strings.HasPrefix(r.out, want) {
 			t.Errorf("got %s", r.out)
 		}
@@ -140,7 +140,7 @@ func TestExplainAndDescribeShowHowToCancelOrRevert(t *testing.T) {
 		s := shop(t)
 		expectOutput := func(verb string, words ...string) {
 			t.Helper()
-			r := runCLI(t.Context(), s, admin, "", false, "group", verb, "shop")
+			r := runCLI(t.Context(), s, admin, "", false, "group", verb, "shop", "--verbose")
 			for _, w := range words {
 				if !strings.Contains(r.out, w) {
 					t.Errorf("%s lacks %q: %s", verb, w, r.out)

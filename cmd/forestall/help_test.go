@@ -79,3 +79,22 @@ func TestCompletionListsClusterObjects(t *testing.T) {
 		})
 	}
 }
+
+func TestUnknownCommandNamesTheOneToUse(t *testing.T) {
+	for line, want := range map[string]string{
+		"node drain e1":         "forestall maintenance on node NODE --drain",
+		"node drain e1 --force": "forestall maintenance on node NODE --drain",
+		"node uncordon e1":      "forestall maintenance off node NODE",
+		"group status web":      "forestall group describe?",
+		"group get web":         "forestall group describe?",
+		"group get":             "forestall group list?",
+		"group remove web":      "forestall group delete?",
+		"group create -f x":     "forestall group apply?",
+		"group logs web":        "forestall logs?",
+		"rollout rollback web":  "forestall rollout undo?",
+		"scale web 3":           "forestall group scale?",
+		"group frobnicate":      "try: forestall group --help",
+	} {
+		responses{}.run(t.Context(), line).expect(t, cli.ExitUsage, "unknown command", want)
+	}
+}

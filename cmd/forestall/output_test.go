@@ -18,7 +18,8 @@ func TestOutputMatchesGoldenFiles(t *testing.T) {
 		"server-list": {"server", "list"}, "storm-list": {"storm", "list"}, "model-list": {"model", "list"}, "model-describe": {"model", "describe", "a1b2c3d4"}, "node-describe": {"node", "describe", "node-1"}, "delete-stop-dry": {"group", "delete", "shop", "--stop", "--dry-run"}, "release-dry": {"group", "release", "shop", "--stop-standbys", "--dry-run"},
 		"pause-on-dry": {"pause", "on", "group", "shop", "--reason", "release", "--for", "1h", "--dry-run"}, "switchover-dry": {"group", "switchover", "shop", "--dry-run"},
 		"config-default": {"config", "default"}, "pause-on": {"pause", "on", "group", "shop", "--reason", "release", "--for", "1h"},
-		"help": {"--help"}, "older-forms": {"help", "older-forms"}, "automation-status": {"automation", "status"},
+		"group-describe-verbose": {"group", "describe", "shop", "--verbose"},
+		"help":                   {"--help"}, "older-forms": {"help", "older-forms"}, "automation-status": {"automation", "status"},
 		"token-create": {"token", "create", "--environment", "west"}, "apply": {"group", "apply", "-f", "testdata/shop.yaml"},
 	} {
 		t.Run(name, func(t *testing.T) {

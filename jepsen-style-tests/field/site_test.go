@@ -209,7 +209,7 @@ func (s *site) keepLogs() {
 	for name, h := range s.hosts {
 		script := fmt.Sprintf("tail -n 500 /var/log/postgresql/* /var/lib/forestall-agent/resources/*/log/stderr > %s/%s-postgres.log", out, name)
 		if name == workstation {
-			script = "cp *.log " + out + "; forestall group describe db; forestall explain db --verbose"
+			script = "cp *.log " + out + "; forestall group describe db --verbose; forestall explain db --verbose"
 		}
 		if h.Up() && (name == workstation || environments[name] != "") {
 			if text, _ := s.try(name, "set +e; mkdir -p %s; %s", out, script); text != "" { // any of these may be missing

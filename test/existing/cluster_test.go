@@ -72,7 +72,7 @@ func startCluster(t testing.TB, cfg localcluster.Config, control network.Namespa
 	o := &operator{t: t, cluster: c, at: control}
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Log(o.try("group", "describe", o.group))
+			t.Log(o.try("group", "describe", o.group, "--verbose"))
 			t.Log(o.try("events", "--group", o.group))
 			for name, p := range c.Agents {
 				log := p.Output()

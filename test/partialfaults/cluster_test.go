@@ -69,7 +69,7 @@ func startCluster(t *testing.T, cfg localcluster.Config) *cluster {
 	c := &cluster{up, t, func(run func() error) error { return run() }}
 	t.Cleanup(func() {
 		if t.Failed() || *events {
-			t.Log(c.run("events"), c.run("group", "describe", group))
+			t.Log(c.run("events"), c.run("group", "describe", group, "--verbose"))
 		}
 	})
 	return c

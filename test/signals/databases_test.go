@@ -48,9 +48,9 @@ func TestDatabaseLimitsAreForecastAndMoveNothing(t *testing.T) {
 	cache := apply("cache", "redis", "settings: {maxmemory: 24mb}")
 	orders := apply("orders", "postgres", `hba: ["host all postgres all trust"]`)
 	for _, group := range []string{"cache", "orders"} {
-		l.expect("group describe "+group, `Standby +standby/hot +healthy`)
+		l.expect("group describe --verbose "+group, `Standby +standby/hot +healthy`)
 	}
-	l.expect("group describe cache", `(?s)connections.used +watched +limit \d+ \(maxclients\).*memory.maxmemory +watched +limit 24MiB`)
+	l.expect("group describe --verbose cache", `(?s)connections.used +watched +limit \d+ \(maxclients\).*memory.maxmemory +watched +limit 24MiB`)
 
 	redis, err := resp.Dial(t.Context(), cache, "forestall", "secret")
 	check(t, err)
@@ -81,7 +81,7 @@ func TestDatabaseLimitsAreForecastAndMoveNothing(t *testing.T) {
 		}
 	}
 	time.Sleep(20 * time.Second) // reaching the limit must not cause a move either
-	l.expect("group describe orders", `sequence.shop.public.orders_id_seq +watched +limit 2147483647`)
+	l.expect("group describe --verbose orders", `sequence.shop.public.orders_id_seq +watched +limit 2147483647`)
 	for _, e := range all {
 		if e.forecast.IsZero() || e.alerted.IsZero() {
 			t.Errorf("%s rejected writes at %v; forecast at %v, alert at %v", e.group, e.rejected, e.forecast, e.alerted)

@@ -55,5 +55,5 @@ func TestPostgreSQLSettingsAreReloadedOrRestartedInOrder(t *testing.T) {
 	cli(apply, `max_connections: "80"`, 0, "60 -> 80")
 	cli(restart, "", 0, "restart-db-2.*restart-db-1")
 	inEffect("max_connections", "80")
-	cli("group describe db", "", 0, "protection +protected.*config +applied")
+	cli("group describe db --verbose", "", 0, "protection +protected.*config +applied")
 }

@@ -3,7 +3,6 @@ package apply
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"fmt"
 	"io"
 	"time"
@@ -35,7 +34,7 @@ func powerCommand(env *cli.Env, verb, short, state string) *cobra.Command {
 		Long: "Sets libvirt.state to " + state + " in the group spec, and waits for the VM. Applying a file replaces this setting.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if state == forestall.DesiredStopped {
-				if err := env.Confirm("shut down the VM of group " + args[0]); err != nil {
+				if err := confirmStop(cmd.Context(), env, args[0]); err != nil {
 					return err
 				}
 			}
@@ -49,22 +48,37 @@ func powerCommand(env *cli.Env, verb, short, state string) *cobra.Command {
 	}
 }
 
-// setState changes libvirt.state. It starts from the group's document, because the other reads
-// redact the cloud-init user data.
+// requireVM refuses a group that is not a virtual machine.
+func requireVM(spec *forestallpb.GroupSpec) error {
+	if spec.GetLibvirt() == nil {
+		return cli.WithHint(cli.Refusal("group "+spec.GetId()+" is not a virtual machine"), "use this command for a group with driver libvirt")
+	}
+	return nil
+}
+
+// confirmStop checks that a group can be stopped, and then asks for confirmation.
+func confirmStop(ctx context.Context, env *cli.Env, id string) error {
+	if err := env.Call(ctx, func(ctx context.Context, c *client.Client) error {
+		r, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: id})
+		if err != nil {
+			return err
+		}
+		return requireVM(r.GetGroup().GetSpec())
+	}); err != nil {
+		return err
+	}
+	return env.Confirm("shut down the VM of group " + id)
+}
+
+// setState changes libvirt.state.
 func setState(ctx context.Context, env *cli.Env, c *client.Client, id, state string) error {
-	document, err := c.Console.GetGroupDocument(ctx, &forestallpb.GetGroupDocumentRequest{Id: id})
-	if err != nil {
-		return err
-	}
-	parsed, err := c.Console.ParseGroupDocument(ctx, &forestallpb.ParseGroupDocumentRequest{Yaml: document.GetYaml()})
-	if err != nil {
-		return err
-	}
-	if parsed.GetSpec().GetLibvirt() == nil {
-		return cli.WithHint(cli.Refusal("group "+id+" is not a virtual machine"), "use this command for a group with driver libvirt")
-	}
-	parsed.Spec.Libvirt.State = state
-	r, err := c.ApplyGroup(ctx, &forestallpb.ApplyGroupRequest{Spec: parsed.GetSpec(), Etag: document.GetEtag(), RequestId: rand.Text()})
+	r, err := editSpec(ctx, c, id, func(spec *forestallpb.GroupSpec) error {
+		if err := requireVM(spec); err != nil {
+			return err
+		}
+		spec.Libvirt.State = state
+		return nil
+	})
 	if err != nil {
 		return err
 	}

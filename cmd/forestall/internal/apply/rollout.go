@@ -9,6 +9,9 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/render"
 )
 
+// classScaleIn is the class of a decision to remove an active instance.
+const classScaleIn = "scale-in"
+
 // unfinishedRollout describes the automatic rollout that the group's spec still needs, or returns "".
 func unfinishedRollout(r *forestallpb.GetGroupResponse) string {
 	g := r.GetGroup()
@@ -36,7 +39,7 @@ func unfinishedRollout(r *forestallpb.GetGroupResponse) string {
 // removesInstance reports whether the planner is removing an active instance, or is about to.
 func removesInstance(r *forestallpb.GetGroupResponse) bool {
 	const kind = string(forestall.RollingRestart)
-	return r.GetDecision().GetClass() == "scale-in" || slices.ContainsFunc(r.GetOperations(), func(o *forestallpb.Operation) bool {
+	return r.GetDecision().GetClass() == classScaleIn || slices.ContainsFunc(r.GetOperations(), func(o *forestallpb.Operation) bool {
 		return o.GetKind() == kind && o.GetRequestedBy() == "planner" && o.GetEndedAt() == nil
 	})
 }

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -44,12 +43,7 @@ func RejectBadArguments(cmd *cobra.Command) {
 			case len(args) == 0:
 				return cmd.Help()
 			}
-			cmd.SuggestionsMinimumDistance = 2
-			hint := ""
-			if s := cmp.Or(suggestReordered(cmd, args), strings.Join(cmd.SuggestionsFor(args[0]), " or ")); s != "" {
-				hint = "; did you mean " + s + "?"
-			}
-			return Usagef("unknown command %q%s", args[0], hint)
+			return unknownCommand(cmd, args)
 		}
 		return
 	}
@@ -63,27 +57,6 @@ func RejectBadArguments(cmd *cobra.Command) {
 		}
 		return nil
 	}
-}
-
-// suggestReordered returns the command that args name in another word order, such as "switchover"
-// or "get groups", or "" if there is none.
-func suggestReordered(root *cobra.Command, args []string) string {
-	var paths []string
-	for _, noun := range root.Commands() {
-		named := len(args) > 1 && strings.TrimSuffix(args[1], "s") == noun.Name()
-		for _, verb := range noun.Commands() {
-			if named && (verb.Name() == args[0] || verb.Name() == "list" && args[0] == "get") {
-				return DocumentedPath(verb)
-			}
-			if verb.Name() == args[0] {
-				paths = append(paths, DocumentedPath(verb))
-			}
-		}
-	}
-	if len(paths) > 2 { // such as list
-		return ""
-	}
-	return strings.Join(paths, " or ")
 }
 
 // RemovalCommand returns a command that removes one named object after a confirmation. If

@@ -76,7 +76,7 @@ func (env *Env) Execute(ctx context.Context, root *cobra.Command, args []string)
 // AddGlobalFlags adds the flags that every command accepts to root, and validates them before a
 // command runs.
 func (env *Env) AddGlobalFlags(root *cobra.Command) {
-	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return Usage(err) })
+	root.SetFlagErrorFunc(flagError)
 	f := root.PersistentFlags()
 	f.StringVarP(&env.Output, "output", "o", "table", "output format: table, json or yaml")
 	f.DurationVar(&env.Timeout, "timeout", 20*time.Second, "timeout per API call; if set, also the total time that a command waits, with or without progress")

@@ -18,6 +18,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/environment"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
+	"github.com/forestall/forestall/cmd/forestall/internal/query"
 	"github.com/forestall/forestall/cmd/forestall/internal/render"
 )
 
@@ -38,7 +39,7 @@ func StatusCommand(env *cli.Env) *cobra.Command {
 				draw = drawStatusLines
 			}
 			if err := env.Show(r, func(w io.Writer) {
-				draw(w, r)
+				draw(w, r, incompleteGroups(ctx, env, c, r))
 				if r.GetLeader() != "" {
 					environment.DrawCurrentMoves(ctx, env, w, c)
 				}
@@ -63,10 +64,10 @@ func nodeCounts(r *forestallpb.GetStatusResponse) string {
 	return fmt.Sprintf("%d, of which %d connected", r.GetNodes(), r.GetNodesConnected())
 }
 
-func drawStatus(w io.Writer, r *forestallpb.GetStatusResponse) {
+func drawStatus(w io.Writer, r *forestallpb.GetStatusResponse, incomplete string) {
 	format.Facts(w, "cluster", r.GetCluster(), "leader", cmp.Or(r.GetLeader(), "none"), "term", format.Number(r.GetTerm()), "index", format.Number(r.GetIndex()), "quorum", quorumText(r),
 		"federation", strings.Join(r.GetFederation(), "; "),
-		"groups", groupCounts(r), "protection", stateCounts(r.GetProtectionStates()), "config", stateCounts(r.GetConfigStates()), "nodes", nodeCounts(r),
+		"groups", groupCounts(r), "incomplete", incomplete, "protection", stateCounts(r.GetProtectionStates()), "config", stateCounts(r.GetConfigStates()), "nodes", nodeCounts(r),
 		"operations", format.Number(r.GetOperationsRunning())+" running", "reported by", r.GetServer()+" "+r.GetVersion())
 	if len(r.GetServers()) > 0 {
 		fmt.Fprintln(w)
@@ -109,6 +110,29 @@ func stateCounts(all []*forestallpb.GroupsInState) string {
 	return strings.Join(parts, ", ")
 }
 
+// maxGroupsListed is the size of the largest fleet whose groups status reads in full.
+const maxGroupsListed = 500
+
+// incompleteGroups names the first few groups that have fewer instances than their spec declares.
+func incompleteGroups(ctx context.Context, env *cli.Env, c *client.Client, r *forestallpb.GetStatusResponse) string {
+	if r.GetLeader() == "" || r.GetGroups() > maxGroupsListed {
+		return ""
+	}
+	ctx, cancel := context.WithTimeout(ctx, query.OptionalTimeout)
+	defer cancel()
+	all, err := query.Groups(ctx, env, c)
+	if err != nil {
+		return ""
+	}
+	var names []string
+	for _, g := range all.GetGroups() {
+		if count := render.IncompleteInstances(g); count != "" {
+			names = append(names, g.GetSpec().GetId()+" has "+count)
+		}
+	}
+	return strings.Join(format.FirstFew(names, 5), ", ")
+}
+
 // exposedGroups fetches the reason and remedy for the groups that a status names as not
 // protected. A group that cannot be read is skipped; the status still counts it.
 func exposedGroups(ctx context.Context, c *client.Client, r *forestallpb.GetStatusResponse) (lines string) {
@@ -147,7 +171,7 @@ func quorumText(r *forestallpb.GetStatusResponse) string {
 
 // drawStatusLines is like drawStatus for a watch without a terminal. Its lines change only when the
 // cluster does.
-func drawStatusLines(w io.Writer, r *forestallpb.GetStatusResponse) {
+func drawStatusLines(w io.Writer, r *forestallpb.GetStatusResponse, incomplete string) {
 	quorum := "ok"
 	if r.GetQuorumAtRisk() {
 		quorum = "at risk"
@@ -155,6 +179,7 @@ func drawStatusLines(w io.Writer, r *forestallpb.GetStatusResponse) {
 	fmt.Fprintf(w, "leader %s, term %d, quorum %s, groups %s, %d of %d nodes connected, %s running, %s, %s in storm mode, %s\n",
 		cmp.Or(r.GetLeader(), "none"), r.GetTerm(), quorum, groupCounts(r), r.GetNodesConnected(), r.GetNodes(), format.Count(r.GetOperationsRunning(), "operation"),
 		format.Count(len(r.GetHolds()), "hold"), format.Count(len(r.GetStorms()), "environment"), format.Count(len(r.GetAlerts()), "alert"))
+	fmt.Fprint(w, format.If(incomplete != "", incomplete+"\n"))
 	for _, x := range r.GetAlertList() {
 		fmt.Fprintf(w, "! %s: %s\n", x.GetName(), alertText(x))
 	}

@@ -21,7 +21,7 @@ import (
 func Command(env *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use: "explain GROUP|DECISION", Short: "Explain why Forestall is acting on a group, or why it is not", Example: "  forestall explain shop\n  forestall explain shop --verbose", Args: cobra.ExactArgs(1),
-		Long: "For a group, the first line is the most important fact now: a running operation, what blocks a recovery, or why\nthe group is unprotected. The planner's decision follows, with each guard's value, requirement and remedy.\nThe command also replays the decision from its stored inputs to verify that it is reproducible.\n\n" +
+		Long: "For a group, unhealthy resources and failing probes come first.\nThe next line is the most important fact now: a running operation, what blocks a recovery, or why\nthe group is unprotected. The planner's decision follows, with each guard's value, requirement and remedy.\nThe command also replays the decision from its stored inputs to verify that it is reproducible.\n\n" +
 			"If the group is healthy and protected and nothing is pending, the details are shown only with --verbose.",
 	}
 	verbose := c.Flags().BoolP("verbose", "v", false, "show the decision, scores and recent operations even if the group needs no attention")
@@ -33,13 +33,16 @@ func Command(env *cli.Env) *cobra.Command {
 			}
 			var current situation
 			if env.Output == "table" && r.GetDecision().GetGroup() == args[0] { // JSON and YAML have these facts in group describe
-				if current, err = readSituation(ctx, c, args[0]); err != nil {
+				if current, err = readSituation(ctx, env, c, args[0]); err != nil {
 					return err
 				}
 			}
 			return env.Show(r, func(w io.Writer) {
+				for _, fault := range current.faults {
+					fmt.Fprintln(w, fault)
+				}
 				if current.plan != nil {
-					fact, remedy := headline(current.group.GetGroup(), current.plan, current.running)
+					fact, remedy := current.headline()
 					fmt.Fprintln(w, fact+format.If(remedy != "", "\nto fix: "+remedy))
 					if !*verbose && !current.needsAttention(r) {
 						fmt.Fprintf(w, "for the decision, scores and recent operations: forestall explain %s --verbose\n", args[0])

@@ -6,13 +6,11 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
-
-	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/cmd/forestall/internal/query"
 	"github.com/forestall/forestall/cmd/forestall/internal/render"
@@ -24,12 +22,14 @@ type situation struct {
 	group   *forestallpb.GetGroupResponse
 	plan    *forestallpb.Decision             // a fresh decision, because the stored one can have outdated values
 	running *forestallpb.GetOperationResponse // nil if the group has no operation
+	faults  []string
 }
 
-func readSituation(ctx context.Context, c *client.Client, id string) (s situation, err error) {
+func readSituation(ctx context.Context, env *cli.Env, c *client.Client, id string) (s situation, err error) {
 	if s.group, err = c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: id}); err != nil {
 		return s, err
 	}
+	s.faults = render.Faults(s.group.GetGroup(), query.ProbeResults(ctx, env, c, id))
 	plan, err := c.Plan(ctx, &forestallpb.PlanRequest{Group: id})
 	if err != nil || len(plan.GetDecisions()) == 0 {
 		return s, err
@@ -50,52 +50,23 @@ func (s situation) needsAttention(r *forestallpb.ExplainResponse) bool {
 	idle := query.IsRoutine(s.plan) && query.IsRoutine(stored) && s.plan.GetOperation() == "" &&
 		g.GetOperation() == "" && g.GetUnitMove() == nil && g.GetRecovery() == nil && !g.GetDeleting()
 	replayDiffers := stored.GetPlanner() == r.GetPlanner() && !r.GetIdentical()
-	return !healthy || !protected || !configured || !idle || replayDiffers || resourceAtRisk(g, r.GetScores()) || recentFailure(s.group)
+	atRisk := slices.ContainsFunc(g.GetResources(), func(m *forestallpb.Resource) bool { return query.AtRisk(m, r.GetScores()) })
+	failing := len(s.faults) > 0 || render.IncompleteInstances(g) != "" || query.OperationFailedRecently(s.group) || query.RemedyUnconfirmed(g)
+	return !healthy || !protected || !configured || !idle || replayDiffers || atRisk || failing
 }
 
-// resourceAtRisk reports whether an active instance or a standby is unhealthy or forecast to
-// fail, or whether the score of an active instance is stale.
-func resourceAtRisk(g *forestallpb.Group, scores []*forestallpb.FailureScore) bool {
-	return slices.ContainsFunc(g.GetResources(), func(r *forestallpb.Resource) bool {
-		if !query.IsActive(r) && r.GetRole() != string(forestall.RoleStandby) {
-			return false
-		}
-		health := forestall.Health(r.GetHealth())
-		return health == forestall.HealthDegraded || health == forestall.HealthFailed || slices.ContainsFunc(scores, func(s *forestallpb.FailureScore) bool {
-			return s.GetResource() == r.GetId() && (s.GetToFailure() != nil || s.GetStale() && query.IsActive(r))
-		})
-	})
-}
-
-// failureRelevance is how long explain shows its details after a failed operation or remedy.
-const failureRelevance = 24 * time.Hour
-
-// recentFailure reports whether a recent operation ended with an error, or a recent remedy is
-// not known to have removed its risk.
-func recentFailure(r *forestallpb.GetGroupResponse) bool {
-	recent := func(t *timestamppb.Timestamp) bool { return time.Since(t.AsTime()) < failureRelevance }
-	for _, o := range r.GetOperations() {
-		if o.GetError() != "" && recent(o.GetEndedAt()) {
-			return true
-		}
-	}
-	for _, x := range r.GetGroup().GetRemedies() {
-		if x.GetResult() != string(forestall.RemedyCured) && recent(x.GetAt()) {
-			return true
-		}
-	}
-	return false
-}
-
-// headline returns the most important fact about a group now, and the remedy if there is
-// one. d is the planner's current decision, and running the group's operation or nil.
-func headline(g *forestallpb.Group, d *forestallpb.Decision, running *forestallpb.GetOperationResponse) (fact, remedy string) {
+// headline returns the group's state with the most important fact about it, and the remedy if
+// there is one.
+func (s situation) headline() (fact, remedy string) {
+	g, d, running := s.group.GetGroup(), s.plan, s.running
 	id, p := g.GetSpec().GetId(), g.GetProtection()
-	state := id + " is " + g.GetState()
+	count := render.IncompleteInstances(g)
+	state := id + " is " + g.GetState() + format.If(count != "", " with "+count)
 	if !slices.ContainsFunc(g.GetResources(), query.IsActive) {
 		state = id + " has no active instance"
 	}
 	active := g.GetState() == string(forestall.Active)
+	faulty := !active || len(s.faults) > 0 || count != ""
 	exposed := p != nil && p.GetState() != string(forestall.Protected)
 	switch o := running.GetOperation(); {
 	case o.GetState() == string(forestall.AwaitingApproval):
@@ -111,7 +82,7 @@ func headline(g *forestallpb.Group, d *forestallpb.Decision, running *forestallp
 	case len(g.GetRouteFaults()) > 0:
 		f := g.GetRouteFaults()[0]
 		return fmt.Sprintf("%s, but node %s cannot serve its route: %s", state, f.GetNode(), f.GetError()), ""
-	case !query.IsRoutine(d) && (d.GetClass() != "drill" || !exposed && g.GetConfigStatus() == string(specdiff.Applied)):
+	case !query.IsRoutine(d) && (!query.IsDrill(d) || !faulty && !exposed && g.GetConfigStatus() == string(specdiff.Applied)):
 		return state + "; " + d.GetReason(), ""
 	case render.RejectedConfig(g) != "":
 		return state + ", but " + render.RejectedConfig(g), "correct the spec or the file and apply it again"
@@ -119,8 +90,8 @@ func headline(g *forestallpb.Group, d *forestallpb.Decision, running *forestallp
 		return state + "; " + render.ProtectionText(p), p.GetRemedy()
 	case g.GetConfigStatus() == string(specdiff.PendingRestart):
 		return state + "; configuration changes are pending a restart", "forestall group restart " + id
-	case !active:
-		return state + "; no move is planned: " + d.GetReason(), ""
+	case faulty:
+		return state + "; no move is planned" + format.If(!query.IsDrill(d), ": "+d.GetReason()), ""
 	case p.GetWarning() != "":
 		return state + " and protected, but " + p.GetWarning(), ""
 	}

@@ -33,7 +33,8 @@ func TestHeadlineShowsMostUrgentFact(t *testing.T) {
 		}, "a failover is at step fence: lease"},
 	} {
 		c.change()
-		if fact, remedy := headline(g, d, running); !strings.Contains(fact+" / "+remedy, c.want) {
+		s := situation{group: &forestallpb.GetGroupResponse{Group: g}, plan: d, running: running}
+		if fact, remedy := s.headline(); !strings.Contains(fact+" / "+remedy, c.want) {
 			t.Errorf("%q, %q; want %q", fact, remedy, c.want)
 		}
 	}

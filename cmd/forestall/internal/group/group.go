@@ -19,7 +19,7 @@ func Command(env *cli.Env) *cobra.Command {
 		startCommand(env, "drill", "Test a standby by starting a temporary copy of it", "", false),
 		restartCommand(env),
 		migrateCommand(env),
-		apply.StopCommand(env), apply.StartCommand(env),
+		apply.ScaleCommand(env), apply.StopCommand(env), apply.StartCommand(env),
 		remedyCommand(env),
 		restoreCommand(env),
 		redirectCommand(env),

@@ -26,12 +26,7 @@ func listCommand(env *cli.Env) *cobra.Command {
 	env.AddConsistencyFlag(c)
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		return env.Watch(cmd.Context(), watch, "", func(ctx context.Context, c *client.Client) error {
-			all := &forestallpb.ListGroupsResponse{}
-			err := query.Pages(func(token string) (string, error) {
-				r, err := c.ListGroups(ctx, &forestallpb.ListGroupsRequest{PageToken: token, Consistency: env.Consistency})
-				all.Groups, all.Index = append(all.Groups, r.GetGroups()...), r.GetIndex()
-				return r.GetNextPageToken(), err
-			})
+			all, err := query.Groups(ctx, env, c)
 			if err != nil {
 				return err
 			}
@@ -85,6 +80,9 @@ func groupRow(g *forestallpb.Group) []string {
 // groupNotes returns the NOTES cell of g.
 func groupNotes(g *forestallpb.Group, holds []*forestallpb.Hold) string {
 	var notes []string
+	if count := render.IncompleteInstances(g); count != "" {
+		notes = append(notes, count)
+	}
 	if s := g.GetConfigStatus(); s != "" && s != string(specdiff.Applied) {
 		notes = append(notes, "config "+format.Words(s))
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 )
 
 // Pages calls next with the token of each page, until next fails or returns no token.
@@ -39,3 +40,17 @@ func IsActive(r *forestallpb.Resource) bool {
 // IsRoutine reports whether the planner had no reason to act. The guards of such a decision
 // belong to a hypothetical move, so their failures are not a problem.
 func IsRoutine(d *forestallpb.Decision) bool { return d.GetClass() == "steady" }
+
+// IsDrill reports whether d starts a drill or waits to start one.
+func IsDrill(d *forestallpb.Decision) bool { return d.GetClass() == "drill" }
+
+// Groups returns all pages of the list of groups.
+func Groups(ctx context.Context, env *cli.Env, c *client.Client) (*forestallpb.ListGroupsResponse, error) {
+	all := &forestallpb.ListGroupsResponse{}
+	err := Pages(func(token string) (string, error) {
+		r, err := c.ListGroups(ctx, &forestallpb.ListGroupsRequest{PageToken: token, Consistency: env.Consistency})
+		all.Groups, all.Index = append(all.Groups, r.GetGroups()...), r.GetIndex()
+		return r.GetNextPageToken(), err
+	})
+	return all, err
+}

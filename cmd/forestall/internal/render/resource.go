@@ -8,8 +8,10 @@ import (
 	"strings"
 
 	"github.com/forestall/forestall/api/convert"
+	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
+	"github.com/forestall/forestall/cmd/forestall/internal/query"
 	"github.com/forestall/forestall/internal/spec/specdiff"
 )
 
@@ -21,20 +23,52 @@ func Resources(w io.Writer, all []*forestallpb.Resource) {
 	}
 	var rows [][]string
 	for _, r := range all {
-		role := r.GetRole()
-		if r.GetTier() != "" {
-			role += "/" + r.GetTier()
-		}
-		if options := convert.FromResource(r).Standby.String(); options != "" {
-			role += " (" + options + ")"
-		}
-		row := []string{r.GetId(), r.GetState(), role, r.GetHealth(), r.GetPhase(), r.GetEnvironment(), r.GetNode(), r.GetAddress()}
+		row := []string{r.GetId(), r.GetState(), roleText(r), r.GetHealth(), r.GetPhase(), r.GetEnvironment(), r.GetNode(), r.GetAddress()}
 		if hasReleases {
 			row = append(row, r.GetArtifact())
 		}
 		rows = append(rows, append(row, r.GetReason()))
 	}
 	format.Table(w, header, rows)
+}
+
+// BriefResources draws a narrow table of resources. It gives a reason only for those that need attention.
+func BriefResources(w io.Writer, all []*forestallpb.Resource) {
+	hasReleases := slices.ContainsFunc(all, func(r *forestallpb.Resource) bool { return r.GetArtifact() != "" })
+	hasReasons := false
+	var rows [][]string
+	for _, r := range all {
+		row := []string{r.GetId(), r.GetState(), roleText(r), r.GetEnvironment(), r.GetNode(), r.GetAddress()}
+		if hasReleases {
+			row = append(row, r.GetArtifact())
+		}
+		note := notableReason(r)
+		hasReasons = hasReasons || note != ""
+		rows = append(rows, append(row, cmp.Or(note, " ")))
+	}
+	format.Table(w, "RESOURCE STATE ROLE ENVIRONMENT NODE ADDRESS"+format.If(hasReleases, " RELEASE")+format.If(hasReasons, " REASON"), rows)
+}
+
+// notableReason returns the reason for the state of r, unless r is healthy and active, ready or quarantined.
+func notableReason(r *forestallpb.Resource) string {
+	if r.GetHealth() == string(forestall.Unknown) && query.InService(r) {
+		return "health unknown" + format.If(r.GetReason() != "", ": "+r.GetReason())
+	}
+	phase := forestall.Phase(r.GetPhase())
+	settled := phase == forestall.Quarantine || phase == forestall.Steady && (query.IsActive(r) || r.GetReadyAt() != nil)
+	return format.If(query.IsUnhealthy(r) || !settled, r.GetReason())
+}
+
+// roleText returns the role of r, with the tier and options of a standby.
+func roleText(r *forestallpb.Resource) string {
+	role := r.GetRole()
+	if r.GetTier() != "" {
+		role += "/" + r.GetTier()
+	}
+	if options := convert.FromResource(r).Standby.String(); options != "" {
+		role += " (" + options + ")"
+	}
+	return role
 }
 
 // PendingChanges lists the parts of the spec that are not in effect on resources.

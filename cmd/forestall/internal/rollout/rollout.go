@@ -126,15 +126,16 @@ func statusCommand(env *cli.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return env.Show(r, func(w io.Writer) { drawRollout(w, r, g.GetGroup()) })
+			return env.Show(r, func(w io.Writer) { drawRollout(w, r, g.GetGroup(), query.CurrentSeries(ctx, c, args[0])) })
 		})
 	}
 	return c
 }
 
-func drawRollout(w io.Writer, r *forestallpb.GetOperationResponse, g *forestallpb.Group) {
+func drawRollout(w io.Writer, r *forestallpb.GetOperationResponse, g *forestallpb.Group, history []*forestallpb.HistorySeries) {
 	o := r.GetOperation()
-	format.Facts(w, "release", o.GetRollout().GetArtifact(), "steps", strings.Trim(fmt.Sprint(o.GetRollout().GetSteps()), "[]")+" %", "baseline", baselineStatus(o, g))
+	format.Facts(w, "release", o.GetRollout().GetArtifact(), "steps", strings.Trim(fmt.Sprint(o.GetRollout().GetSteps()), "[]")+" %", "baseline", baselineStatus(o, g),
+		"clients", render.ClientTraffic(history))
 	shown := proto.CloneOf(o)
 	for _, s := range shown.GetSteps() {
 		if strings.HasPrefix(s.GetMessage(), "pass: ") { // show only the first reason
@@ -152,7 +153,7 @@ func drawRollout(w io.Writer, r *forestallpb.GetOperationResponse, g *forestallp
 	fmt.Fprintln(w, "\ntraffic")
 	var rows [][]string
 	for _, e := range g.GetRoute().GetEndpoints() {
-		rows = append(rows, []string{"  " + e.GetResource(), release[e.GetResource()], format.Bar(float64(e.GetWeight())), format.Number(e.GetWeight()) + " %", format.If(e.GetDraining(), "draining") + format.If(e.GetMirror(), "mirrored requests")})
+		rows = append(rows, append([]string{"  " + e.GetResource(), release[e.GetResource()]}, render.EndpointShare(g, e)...))
 	}
 	format.Table(w, "", rows)
 	switch m, p := release[o.GetSource()], o.GetProgress(); {

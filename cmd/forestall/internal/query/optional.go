@@ -1,0 +1,41 @@
+package query
+
+import (
+	"context"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/forestall/forestall/api/client"
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
+)
+
+// OptionalTimeout limits a read that only adds detail to a command's output. The command omits
+// the detail if the read fails, as it does with an older server or without a leader.
+const OptionalTimeout = 2 * time.Second
+
+// ProbeResults returns the latest probe results of a group, or nil if they are unavailable.
+func ProbeResults(ctx context.Context, env *cli.Env, c *client.Client, group string) []*forestallpb.ProbeResult {
+	if env.Consistency == "stale" { // only the leader has them
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, OptionalTimeout)
+	defer cancel()
+	r, err := c.Diagnostics.ListProbeResults(ctx, &forestallpb.ListProbeResultsRequest{Group: group})
+	if err != nil {
+		return nil
+	}
+	return r.GetResults()
+}
+
+// CurrentSeries returns the last ten seconds of a group's history, or nil if it is unavailable.
+func CurrentSeries(ctx context.Context, c *client.Client, group string) []*forestallpb.HistorySeries {
+	ctx, cancel := context.WithTimeout(ctx, OptionalTimeout)
+	defer cancel()
+	r, err := c.Console.GetHistory(ctx, &forestallpb.GetHistoryRequest{Group: group, Window: durationpb.New(10 * time.Second)})
+	if err != nil {
+		return nil
+	}
+	return r.GetSeries()
+}
