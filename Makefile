@@ -67,6 +67,11 @@ tools/node_modules/.stamp: tools/package-lock.json
 	cd tools && npm ci --ignore-scripts --no-audit --no-fund
 	@touch $@
 
+test/smoke/testdata/%/node_modules/.stamp: test/smoke/testdata/%/package-lock.json
+	@tools/apt-get.sh node:nodejs npm:npm
+	cd $(<D) && npm ci --ignore-scripts --no-audit --no-fund
+	@touch $@
+
 # The web UI is embedded in the server if Node.js is recent enough to build it.
 UI ?= $(shell node -e 'const [a, b] = process.versions.node.split("."); process.exit(a > 20 || a == 20 && b >= 19 ? 0 : 1)' 2>/dev/null && echo ui/dist/app/index.html)
 
@@ -228,7 +233,7 @@ docs: build ## Generate the configuration, CLI, metrics and rules references and
 docs-check: build ## Fail if the generated references are out of date
 	go run ./internal/spec/docgen -check
 
-smoke: ## Run the built programs end to end (needs build)
+smoke: test/smoke/testdata/grpc-js/node_modules/.stamp ## Run the built programs end to end (needs build)
 	go test -vet=off -tags grpcnotrace,smoke -count=1 -timeout 20m $(SMOKE) ./test/smoke/...
 
 # Each run prints its SEED, which repeats the same faults. NEMESIS is a comma-separated
@@ -288,6 +293,8 @@ demo-traffic: build ## Demonstrate adaptive load balancing and a rollback; write
 .PHONY: bench-routing
 bench-routing: build ## Compare the router's throughput and route update latency with HAProxy's
 	go build -o bin/bench ./bench
+	bin/bench requests -protocol http
+	bin/bench requests -protocol http2
 	@if [ "$$(id -u)" = 0 ]; then \
 		unshare --net sh -c 'ip link set lo up; ip tuntap add lan0 mode tap; ip link set lan0 up; exec "$$@"' sh bin/bench routing -interface lan0 $(BENCH); \
 	else bin/bench routing $(BENCH); fi

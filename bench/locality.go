@@ -52,7 +52,7 @@ func near(ctx context.Context, b *bench, args []string) error {
 			return privateHostsFile{host(hosts[name]), filepath.Join(dir, name+".hosts")}
 		},
 	}, func(c *localcluster.Cluster) error {
-		if _, err := startFlowGroup(ctx, c, fmt.Sprintf("{address: %q, nodes: [e1, w1], prefer: near}", "front.test:"+frontPort)); err != nil {
+		if _, err := startFlowGroup(ctx, c, "origin", fmt.Sprintf("{address: %q, nodes: [e1, w1], prefer: near}", "front.test:"+frontPort)); err != nil {
 			return err
 		}
 		if err := move(ctx, c); err != nil { // move one of the two instances to west

@@ -6,6 +6,7 @@
 //	go run ./bench commit      latency of a small API write with three servers
 //	go run ./bench traffic     gray failures with adaptive and fixed weights, as a chart
 //	go run ./bench routing     the router compared with HAProxy, drains, and route propagation
+//	go run ./bench requests    HTTP requests per CPU second of the router and of HAProxy
 //	go run ./bench near        locality-aware routing across two environments (root)
 //	go run ./bench agent       agent overhead compared with Netdata and node_exporter
 //	go run ./bench db          PostgreSQL failover under Forestall and Patroni (see bench/db)
@@ -55,9 +56,9 @@ func main() {
 }
 
 func run(ctx context.Context, args []string) error {
-	measurements := map[string]func(context.Context, *bench, []string) error{"failover": failover, "leader": leader, "commit": commit, "agent": agent, "db": database, "check": check, "traffic": traffic, "routing": routing, "near": near, "origin": origin}
+	measurements := map[string]func(context.Context, *bench, []string) error{"failover": failover, "leader": leader, "commit": commit, "agent": agent, "db": database, "check": check, "traffic": traffic, "routing": routing, "near": near, "origin": origin, "requests": requests, "http-origin": httpOrigin}
 	if len(args) == 0 || measurements[args[0]] == nil {
-		return errors.New("usage: bench failover|leader|commit|agent|db|check|traffic|routing|near [flags]; -h lists them")
+		return errors.New("usage: bench failover|leader|commit|agent|db|check|traffic|routing|requests|near [flags]; -h lists them")
 	}
 	b := &bench{FlagSet: flag.NewFlagSet("bench "+args[0], flag.ContinueOnError)}
 	b.StringVar(&b.bin, "bin", "bin", "directory of the built binaries")

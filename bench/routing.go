@@ -85,7 +85,7 @@ func routing(ctx context.Context, b *bench, args []string) error {
 		Dir: dir, Agents: map[string]string{"e1": "east", "e2": "east", "w1": "west"}, More: map[string]string{"e1": follow},
 		On: func(name string) localcluster.Host { return host(hosts[name]) },
 	}, func(c *localcluster.Cluster) error {
-		ends, err := startFlowGroup(ctx, c, fmt.Sprintf("{address: %q, nodes: [e1]}", routerAt))
+		ends, err := startFlowGroup(ctx, c, "origin", fmt.Sprintf("{address: %q, nodes: [e1]}", routerAt))
 		if err != nil {
 			return err
 		}
@@ -133,17 +133,21 @@ listen flow
 `, dir, haproxyAt, routerAt), 0o600); err != nil {
 		return nil, err
 	}
+	return startHAProxy(file)
+}
+
+func startHAProxy(file string) (*local.Process, error) {
 	program, err := exec.LookPath("haproxy")
 	if err != nil {
 		return nil, fmt.Errorf("%w: make deps installs it", err)
 	}
-	p := &local.Process{Name: "haproxy", Args: []string{program, "-db", "-f", file}, Log: filepath.Join(dir, "haproxy.log")}
+	p := &local.Process{Name: "haproxy", Args: []string{program, "-db", "-f", file}, Log: filepath.Join(filepath.Dir(file), "haproxy.log")}
 	return p, p.Start()
 }
 
 // startFlowGroup starts a group with two origins in east and a standby in west, and returns
 // the active resources.
-func startFlowGroup(ctx context.Context, c *localcluster.Cluster, listen string) ([]*forestallpb.Resource, error) {
+func startFlowGroup(ctx context.Context, c *localcluster.Cluster, origin, listen string) ([]*forestallpb.Resource, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
@@ -155,12 +159,12 @@ driver: process
 writer_policy: multi
 home: east
 instances: 2
-process: {command: [%s, origin, "${address}"]}
+process: {command: [%s, %s, "${address}"]}
 probes: [{name: accepts, type: tcp}]
 listen: %s
 standbys: [{when: {always: true}, environment: west}]
 policy: {autonomy: auto, drill_age: 0s, canary: {weight: 10, soak: 1s}, ramp: {steps: [50, 100], soak: 1s}, cool_down: 1s}
-`, self, listen)); err != nil {
+`, self, origin, listen)); err != nil {
 		return nil, err
 	}
 	var ends []*forestallpb.Resource
