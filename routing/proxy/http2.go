@@ -79,7 +79,11 @@ type stream struct {
 
 func (s *stream) send(r *http.Request) (err error) {
 	ctx, cancel := context.WithCancel(r.Context())
-	s.req, s.cancel, s.drop = r.WithContext(ctx), cancel, func(string) { cancel() }
+	s.req, s.cancel = r.WithContext(ctx), cancel
+	s.drop = func(string) { // all streams of a connection are dropped together
+		cancel()
+		time.AfterFunc(lateResponseWait, func() { _ = s.shared.Close() }) // a write to a lost host would block their resets
+	}
 	s.meter = s.e.seen.meter(s.rt.adapts.Load(), s.dialled, time.Now())
 	if s.shared == nil {
 		if err := s.rt.startHTTP2(ctx, s.link); err != nil {

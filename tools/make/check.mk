@@ -43,7 +43,7 @@ check-more: ## Run what make check adds to make test
 ROOT_SUITES := $(if $(filter 0,$(shell id -u))$(filter-out false 0,$(CI)),jepsen-short test-field-short test-existing-short)
 
 # Suites that run side by side cannot install packages, because apt allows one process at a time.
-check-deps: deps deps-site ui/node_modules/.stamp $(if $(ROOT_SUITES),deps-existing deps-field)
+check-deps: deps deps-site ui/node_modules/.stamp test/smoke/testdata/grpc-js/node_modules/.stamp $(if $(ROOT_SUITES),deps-existing deps-field)
 	@tools/apt-get.sh chromium:chromium
 	@$(if $(ROOT_SUITES),,echo 'not root: leaving out jepsen-short, test-field-short and test-existing-short')
 

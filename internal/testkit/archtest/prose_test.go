@@ -25,6 +25,7 @@ var readsProse = map[string]string{
 	"drivers/libvirt/migrate.go":         "an error of libvirt without a code",
 	"drivers/postgres/start.go":          "the log of PostgreSQL",
 	"internal/net/snmp/client.go":        "an error of gosnmp without a type",
+	"routing/proxy/http2.go":             "net/http does not export the errors that follow a GOAWAY",
 	"server/consensus/disk.go":           "bbolt and the Raft transport do not wrap errors",
 	"server/consensus/hclog.go":          "sets the level of the Raft library's log messages",
 	"server/consensus/votes.go":          "no Raft store exports its error",
