@@ -15,6 +15,7 @@ import (
 // rankedGroup is a group with the values that order it by risk.
 type rankedGroup struct {
 	*forestall.Group
+	availability
 	state forestall.State
 	score forestall.FailureScore // highest score among the active resources; zero if none has one
 	nodes []string
@@ -30,7 +31,7 @@ func (g *rankedGroup) risk() int {
 
 func rank(s State, live Live, g forestall.Group) *rankedGroup {
 	resources := s.ResourcesOf(g.Spec.ID)
-	out := &rankedGroup{Group: &g, state: groupState(resources)}
+	out := &rankedGroup{Group: &g, state: groupState(resources), availability: availabilityOf(g, resources)}
 	for _, r := range resources {
 		if !r.IsActive() {
 			continue
@@ -66,17 +67,21 @@ func (c console) ListGroupSummaries(ctx context.Context, r *forestallpb.ListGrou
 		all = append(all, rank(s, view.live, g))
 	}
 	slices.SortFunc(all, func(a, b *rankedGroup) int {
-		return cmp.Or(cmp.Compare(b.risk(), a.risk()), cmp.Compare(stateRank(a.state), stateRank(b.state)), cmp.Compare(a.Spec.ID, b.Spec.ID))
+		return cmp.Or(cmp.Compare(b.severity(), a.severity()), cmp.Compare(b.risk(), a.risk()), cmp.Compare(stateRank(a.state), stateRank(b.state)), cmp.Compare(a.Spec.ID, b.Spec.ID))
 	})
 	if err := orderGroups(all, r.GetOrderBy(), view); err != nil {
 		return nil, err
 	}
-	out := &forestallpb.ListGroupSummariesResponse{Total: int32(len(all))}
+	out := &forestallpb.ListGroupSummariesResponse{}
+	for _, g := range all {
+		g.count(out, 1)
+	}
 	for _, g := range all[min(offset, len(all)):min(offset+size, len(all))] {
 		policy := g.Spec.WithDefaults().Policy
 		m := &forestallpb.GroupSummary{
 			Id: string(g.Spec.ID), Driver: g.Spec.Driver, State: string(g.state), Nodes: g.nodes, Autonomy: string(policy.Autonomy),
 			Preprovision: int32(firstThreshold(g.Spec, policy)), Activate: int32(policy.Activate), Protection: convert.Protection(view.protection(*g.Group)),
+			Instances: g.instances, Serving: g.serving, Fault: g.fault,
 		}
 		if g.score.Resource != "" {
 			m.Score = convert.Score(g.score)

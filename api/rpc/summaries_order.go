@@ -21,7 +21,9 @@ func orderGroups(all []*rankedGroup, by string, view statusView) error {
 	case "score":
 		compare = func(a, b *rankedGroup) int { return cmp.Compare(int(a.score.Percent), int(b.score.Percent)) }
 	case "state":
-		compare = func(a, b *rankedGroup) int { return cmp.Compare(stateRank(a.state), stateRank(b.state)) }
+		compare = func(a, b *rankedGroup) int {
+			return cmp.Or(cmp.Compare(b.severity(), a.severity()), cmp.Compare(stateRank(a.state), stateRank(b.state)))
+		}
 	case "node":
 		compare = func(a, b *rankedGroup) int { return slices.Compare(a.nodes, b.nodes) }
 	case "protection":

@@ -7,6 +7,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/api/rpc"
 	"github.com/forestall/forestall/server/fsm"
 )
 
@@ -26,7 +27,12 @@ func omitAssumed(local fsm.State, response proto.Message) {
 	case *forestallpb.ListGroupsResponse:
 		removeMatching(&r.Groups, func(g *forestallpb.Group) bool { return assumed(g.GetSpec().GetId()) })
 	case *forestallpb.ListGroupSummariesResponse:
-		r.Total -= int32(removeMatching(&r.Groups, func(g *forestallpb.GroupSummary) bool { return assumed(g.GetId()) }))
+		for _, g := range r.GetGroups() {
+			if assumed(g.GetId()) {
+				rpc.UncountSummary(r, g)
+			}
+		}
+		removeMatching(&r.Groups, func(g *forestallpb.GroupSummary) bool { return assumed(g.GetId()) })
 	case *forestallpb.ListResourcesResponse:
 		removeMatching(&r.Resources, ofAssumed)
 	case *forestallpb.GetNodeResponse:
@@ -58,9 +64,7 @@ func uncount(counts *[]*forestallpb.GroupsInState, group string) {
 	}
 }
 
-// removeMatching removes the matching items from list, and returns their number.
-func removeMatching[T any](list *[]T, matches func(T) bool) int {
-	before := len(*list)
+// removeMatching removes the matching items from list.
+func removeMatching[T any](list *[]T, matches func(T) bool) {
 	*list = slices.DeleteFunc(*list, matches)
-	return before - len(*list)
 }

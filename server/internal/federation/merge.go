@@ -45,6 +45,7 @@ func (p *Participant) AddCrossSite(ctx context.Context, method string, req, resp
 		last := r.Offset+int32(len(out.Groups)) >= out.Total
 		r.Offset = max(0, r.Offset-out.Total)
 		more := readLog(ctx, p, method, r, out)
+		out.Down, out.Degraded = out.Down+more.GetDown(), out.Degraded+more.GetDegraded()
 		if out.Total += more.GetTotal(); last {
 			out.Groups = append(out.Groups, more.GetGroups()...)
 		}

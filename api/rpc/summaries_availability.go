@@ -1,0 +1,81 @@
+package rpc
+
+import (
+	"cmp"
+
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
+)
+
+// availability compares the serving instances of a group with the declared ones.
+// A group that is new, stopped or being deleted has no fault.
+type availability struct {
+	instances, serving int32
+	fault              string
+}
+
+// Results of availability.severity, from best to worst.
+const (
+	groupAvailable = iota
+	groupDegraded
+	groupDown
+)
+
+func (a availability) severity() int {
+	switch {
+	case a.serving == 0 && a.fault != "":
+		return groupDown
+	case a.serving > 0 && (a.fault != "" || a.serving < a.instances):
+		return groupDegraded
+	}
+	return groupAvailable
+}
+
+// count adds n groups with this availability to the totals of out.
+func (a availability) count(out *forestallpb.ListGroupSummariesResponse, n int32) {
+	out.Total += n
+	switch a.severity() {
+	case groupDown:
+		out.Down += n
+	case groupDegraded:
+		out.Degraded += n
+	}
+}
+
+// UncountSummary subtracts g from the totals of out.
+func UncountSummary(out *forestallpb.ListGroupSummariesResponse, g *forestallpb.GroupSummary) {
+	availability{g.GetInstances(), g.GetServing(), g.GetFault()}.count(out, -1)
+}
+
+func availabilityOf(g forestall.Group, resources []forestall.Resource) availability {
+	var a availability
+	var failed, degraded, inactive string
+	for _, r := range resources {
+		switch state := r.State(); {
+		case state == forestall.Stopped:
+		case !r.IsActive():
+			if state == forestall.Failed {
+				inactive = faultOf(r)
+			}
+		case state == forestall.Failed:
+			failed = faultOf(r)
+		default:
+			a.serving++
+			if state == forestall.Degraded {
+				degraded = faultOf(r)
+			}
+		}
+	}
+	if g.Deleting || g.Spec.Stopped() {
+		return a
+	}
+	a.instances, a.fault = int32(g.Spec.WithDefaults().Instances), cmp.Or(failed, degraded)
+	if groupState(resources) == noneActive && (inactive != "" || len(g.Route.Endpoints) > 0) {
+		a.fault = cmp.Or(inactive, "no instance is active")
+	}
+	return a
+}
+
+func faultOf(r forestall.Resource) string {
+	return string(r.ID) + ": " + cmp.Or(r.Reason, "health is "+string(r.Health))
+}
