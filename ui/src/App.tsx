@@ -5,11 +5,11 @@ import { hasStatus } from "./api/client";
 import { useIdentity } from "./api/queries";
 import { Loaded, Loading, Notice, Page, Panel, To, useLastError } from "./components/basics";
 import { Masthead } from "./components/Masthead";
+import { Overview } from "./overview/Overview";
 import { Discover } from "./pages/Discover";
 import { Events } from "./pages/Events";
 import { Models } from "./pages/Models";
 import { Operations, Rollouts } from "./pages/Operations";
-import { Overview } from "./pages/Overview";
 import { SingleSignOn } from "./security/SingleSignOn";
 
 const GroupPage = lazy(() => import("./group/GroupPage"));

@@ -62,5 +62,8 @@ export function clock(value?: string | number): string {
 export const minute = (value?: string) =>
   value ? `${new Date(value).toISOString().slice(0, 16).replace("T", " ")} UTC` : "";
 
+/** Turns an alert's name such as "GroupDown" into words. */
+export const alertName = (name = "") => name.replace(/(?<=.)[A-Z](?=[a-z])/g, (letter) => ` ${letter.toLowerCase()}`);
+
 /** Turns an API name such as "awaiting_approval" into a label. */
 export const label = (name = "") => name.charAt(0).toUpperCase() + name.slice(1).replaceAll("_", " ");

@@ -6,6 +6,12 @@ import { bin, startBrowser } from "./cluster.js";
 export const desktop = { width: 1360, height: 900 };
 export const phone = { width: 390, height: 800 };
 
+const sections = {
+  Changes: ["Operations", "Rollouts", "Events"],
+  Predictions: ["Forecast", "Models"],
+  Infrastructure: ["Nodes", "Environments", "Datacenters", "Cost"],
+};
+
 /** Runs in the page. Lists what scrolls sideways: the page, a dialog or, if tables is set, a table. */
 function overflowing(tables) {
   return [...document.querySelectorAll(`html, [role=dialog]${tables ? ", .scroll" : ""}`)]
@@ -45,7 +51,7 @@ export async function startJourney(t) {
   const panel = (name) => page.locator(`section[aria-label=${JSON.stringify(name)}]`);
   const dialog = () => page.locator("[role=dialog]");
   const see = (text, within = page) => within.getByText(text).first().waitFor();
-  const visit = (name) => link(name, page.locator("nav")).click();
+  const menuItem = (name) => page.getByRole("menuitem", { name, exact: true });
   const get = async (path) => (await page.request.get(url(path))).json();
   const save = async (name) =>
     page.screenshot({
@@ -53,6 +59,24 @@ export async function startJourney(t) {
       fullPage: (await dialog().count()) === 0,
       caret: "initial",
     });
+
+  async function visit(name) {
+    const section = Object.keys(sections).find((key) => sections[key].includes(name));
+    if (section) await link(section, page.locator("nav")).click();
+    await link(name, page.locator("nav")).click();
+  }
+
+  /** Opens an action from the menu of a group's page. */
+  async function choose(name) {
+    await button("More").click();
+    await menuItem(name).click();
+  }
+
+  /** Checks that an element is visible without scrolling. */
+  async function onFirstScreen(locator) {
+    const bottom = await locator.first().evaluate((e) => e.getBoundingClientRect().bottom + window.scrollY);
+    assert.ok(bottom > 0 && bottom <= page.viewportSize().height, `${locator} ends at ${bottom} px`);
+  }
 
   async function resize(size) {
     await page.setViewportSize(size);
@@ -127,6 +151,9 @@ export async function startJourney(t) {
     dialog,
     see,
     visit,
+    menuItem,
+    choose,
+    onFirstScreen,
     get,
     resize,
     capture,

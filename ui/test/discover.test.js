@@ -123,7 +123,7 @@ test("from an empty cluster through discovery, a crash and a drain", { skip }, a
     for (const id of ["nginx", "billing"]) {
       await visit("Overview");
       await link(id, panel("Groups by risk")).click();
-      await button("Delete").click();
+      await ui.choose("Delete");
       if (id === "billing") await field("Resources").selectOption("Stop and remove them");
       await see("web-1", dialog());
       assert.ok(await button("Delete", dialog()).isDisabled());

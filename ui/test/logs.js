@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { stringify } from "yaml";
+import { findFailingGroup } from "./overview.js";
 
 // The service crashes with a stack trace as soon as the file named by its last argument exists.
 const program = String.raw`
@@ -18,7 +19,8 @@ require("http").createServer((_, response) => response.end()).listen(port, host)
 `;
 
 /** Starts a service, crashes it, reads its probes and its log in the UI and the CLI, and restarts it. */
-export async function readCrashedServiceLog({ dir, cli, page, url, field, link, panel, see, inspect, confirm }) {
+export async function readCrashedServiceLog(ui) {
+  const { dir, cli, page, url, field, link, panel, see, inspect, confirm } = ui;
   const [file, trigger] = ["billing.yaml", "billing.crash"].map((name) => join(dir, name));
   const spec = {
     schema: "forestall.group/v1",
@@ -43,6 +45,7 @@ export async function readCrashedServiceLog({ dir, cli, page, url, field, link, 
   await see("Failing", panel("Probes"));
   await page.locator(".notice samp", { hasText: 'no such table: "orders"' }).first().waitFor();
   await see("Failed, not serving", panel("Traffic"));
+  await findFailingGroup(ui, "billing", /billing-1: .*(exit|refused|no such table)/);
   const selected = page.waitForResponse(/\/logs\?resource=billing-1&tail=1000/);
   await field("Log of").selectOption("billing-1");
   await field("Log length").selectOption("1000");

@@ -7,6 +7,7 @@ import { parse, stringify } from "yaml";
 import { desktop, phone, startJourney } from "./browser.js";
 import { bin, run, startCluster, until } from "./cluster.js";
 import { browseFleet } from "./fleet.js";
+import { browseManyGroups } from "./overview.js";
 import { freeAddress, reserve } from "./ports.js";
 
 const shop = join(bin, "shop");
@@ -31,7 +32,7 @@ test("web UI against a real cluster", async (t) => {
   async function apply() {
     await button("Review changes").click();
     await button("Apply").click();
-    await panel("Topology").waitFor();
+    await panel("Instances").waitFor();
   }
 
   await step("the link signs in with a protected cookie", async () => {
@@ -70,6 +71,8 @@ test("web UI against a real cluster", async (t) => {
     await field("Start timeout").fill("2m");
     await field("Metrics path").fill("/metrics");
     await field("Trusted proxies").fill("balancer");
+    await field("Path prefixes").fill("api");
+    await field("Redirect to HTTPS from").fill("80");
     await field("Routing nodes").fill("west-1");
     await field("Horizon").fill("2m");
     await field("Release").fill(shop);
@@ -83,9 +86,11 @@ test("web UI against a real cluster", async (t) => {
     await field("Pre-provision at").fill("90");
     await button("Review changes").click();
     await field("Pre-provision at").and(page.locator("[aria-invalid=true]")).waitFor();
-    await field("Trusted proxies").and(page.locator("[aria-invalid=true]")).waitFor();
+    const invalid = ["Trusted proxies", "Path prefixes", "Redirect to HTTPS from"].map(field);
+    for (const input of invalid) await input.and(page.locator("[aria-invalid=true]")).waitFor();
     await inspect("editor-form");
-    await field("Trusted proxies").clear();
+    for (const input of invalid) await input.clear();
+    await field("Protocol").selectOption("http");
     await field("Pre-provision at").fill("35");
     await button("Review changes").click();
     await see(/\+\s+preprovision: 35/, dialog());
@@ -96,7 +101,7 @@ test("web UI against a real cluster", async (t) => {
     await button("Back").click();
     await button("Split at spaces").click();
     await apply();
-    await see("Active", panel("Topology"));
+    await see("Active", panel("Instances"));
     const { spec } = (await get("/v1/groups/shop")).group;
     assert.deepEqual(
       [spec.process.command.length, spec.process.env, spec.start_timeout, spec.metrics.path],
@@ -108,6 +113,10 @@ test("web UI against a real cluster", async (t) => {
     assert.match(await field("Failure Score over time").getAttribute("aria-description"), /^Pre-provision at 30, Move/);
     assert.equal((await get("/v1/group-summaries")).groups[0].preprovision, 30);
   });
+
+  await step("failing groups stand out among 200, and instances show their shares", () =>
+    browseManyGroups({ ...ui, page }),
+  );
 
   await step("a remedy opens the editor at its field, in the form or in YAML", async () => {
     await link("Edit the standby rules").click();
@@ -197,6 +206,7 @@ test("web UI against a real cluster", async (t) => {
     await field("Traffic to shop-2").and(page.locator('[aria-valuenow="100"]')).waitFor();
     await idle();
     await see("Succeeded", panel("Operations").getByRole("row", { name: "Switchover" }));
+    for (const name of ["Requests", "Errors", "Latency (p95)"]) await ui.onFirstScreen(field(`${name} over time`));
     await inspect("group");
   });
 
@@ -213,13 +223,17 @@ test("web UI against a real cluster", async (t) => {
 
   await step("actions work by keyboard, and users' text stays text", async () => {
     await openShop();
-    await button("Pause").press("Enter");
+    await button("More").press("Enter");
+    await page.locator("[role=menu]:focus-within").waitFor();
+    await ui.audit("group-menu");
+    await ui.menuItem("Pause").press("Enter");
     await dialog().locator("input:focus").waitFor();
     await page.keyboard.insertText(markup);
     await page.keyboard.press("Enter");
     await see(markup);
     await act("End pause");
-    await act("Maintenance");
+    await ui.choose("Maintenance");
+    await confirm("Maintenance");
     await act("End maintenance");
     await page.goto(url("/ui/events?search=onerror"));
     await see((await get("/v1/identity")).name, page.getByRole("row").filter({ hasText: markup }));
@@ -242,6 +256,8 @@ test("web UI against a real cluster", async (t) => {
     await see("(canary)", panel("Canary comparison"));
     await see("reached 25%");
     await see(/0 of \d instances updated/, panel("Timeline"));
+    for (const name of ["(current)", "(canary)"])
+      await see(/\d\/s/, field("Average traffic").getByRole("row", { name }));
     await inspect("rollout");
     await act("Cancel operation");
     await see(/^Rolled back$/, panel("Timeline"));
@@ -250,7 +266,7 @@ test("web UI against a real cluster", async (t) => {
 
   await step("after a move, a new standby defaults to another failure domain", async () => {
     await openShop();
-    await button("Add standby").click();
+    await ui.choose("Add standby");
     await see(/on east-\d in east/, dialog());
     assert.equal(await dialog().getByText("overrides the guard").count(), 0);
     await field("Environment").selectOption("west");
@@ -275,7 +291,8 @@ test("web UI against a real cluster", async (t) => {
   await step("a drill and a failover run from their plans", async () => {
     for (const name of ["Drill", "Failover"]) {
       await idle();
-      await act(name);
+      await ui.choose(name);
+      await confirm(name);
       await see("Succeeded", panel("Operations").getByRole("row", { name }).first());
     }
   });
@@ -328,8 +345,10 @@ test("web UI against a real cluster", async (t) => {
     await see("requires the operator role", panel("Logs"));
     assert.equal((await page.request.get(url("/v1/groups/shop/logs"))).status(), 403);
     assert.ok((await page.context().cookies())[0].secure);
-    for (const name of ["Switchover", "Failover", "Drill", "Rollout", "Pause", "Maintenance", "Delete"])
-      assert.ok(await button(name).isDisabled(), name);
+    for (const name of ["Switchover", "Rollout"]) assert.ok(await button(name).isDisabled(), name);
+    await button("More").click();
+    for (const name of ["Failover", "Drill", "Pause", "Maintenance", "Delete"])
+      assert.ok(await ui.menuItem(name).isDisabled(), name);
     const response = await page.request.post(url("/v1/groups/shop/operations"), {
       data: { kind: "drill", reason: "test" },
     });
@@ -354,7 +373,7 @@ test("web UI against a real cluster", async (t) => {
     cluster.signal(third.id, "SIGSTOP"); // holds up the election until the banner was seen
     cluster.signal(leader, "SIGKILL");
     await see("The data on this page is stale");
-    await see("Active", panel("Topology"));
+    await see("Active", panel("Instances"));
     await capture("stale");
     cluster.signal(third.id, "SIGCONT");
     await see("Live ·");

@@ -14,6 +14,16 @@ export const LinkedActions = ({ children }: { children: ReactNode }) => (
   <OpenAction value={useParam("action")}>{children}</OpenAction>
 );
 
+export interface TriggerProps {
+  children: string;
+  disabled: boolean;
+  title?: string;
+  onClick: () => void;
+}
+
+/** Replaces the default layout of an Action, which is a button and its dialog. */
+export const ActionLayout = createContext<((trigger: TriggerProps, dialog: ReactNode) => ReactNode) | null>(null);
+
 interface ActionProps {
   name: string;
   subject?: string;
@@ -28,28 +38,31 @@ export function Action({ name, subject, role = "operator", primary, children }: 
   const [open, setOpen] = use(OpenAction) ?? own;
   const allowed = useHasRole(role);
   const close = () => setOpen("");
+  const layout = use(ActionLayout);
+  const trigger = {
+    children: name,
+    disabled: !allowed,
+    title: allowed ? undefined : `Requires the ${role} role`,
+    onClick: () => setOpen(name),
+  };
+  const dialog = (
+    <Modal
+      opened={allowed && open === name}
+      onClose={close}
+      title={
+        <b>
+          {name}: {subject}
+        </b>
+      }
+    >
+      <Dialog value={{ name, close }}>{children}</Dialog>
+    </Modal>
+  );
+  if (layout) return layout(trigger, dialog);
   return (
     <>
-      <Button
-        size="xs"
-        variant={primary ? "filled" : "default"}
-        disabled={!allowed}
-        title={allowed ? undefined : `Requires the ${role} role`}
-        onClick={() => setOpen(name)}
-      >
-        {name}
-      </Button>
-      <Modal
-        opened={allowed && open === name}
-        onClose={close}
-        title={
-          <b>
-            {name}: {subject}
-          </b>
-        }
-      >
-        <Dialog value={{ name, close }}>{children}</Dialog>
-      </Modal>
+      <Button size="xs" variant={primary ? "filled" : "default"} {...trigger} />
+      {dialog}
     </>
   );
 }

@@ -8,6 +8,7 @@ import { Hint, Loaded, Notice } from "../components/basics";
 import { Plan } from "../components/Plan";
 import { Reason } from "../components/Reason";
 import { Action, Confirm, LinkedActions } from "./Action";
+import { ActionMenu } from "./ActionMenu";
 import { DeleteGroup } from "./DeleteGroup";
 import { DecisionFix } from "./fixes";
 import { SetHold } from "./holds";
@@ -50,68 +51,73 @@ export function GroupActions({ group }: Props) {
           </Move>
         </Action>
       )}
-      <Action name="Failover" subject={id}>
-        <Move group={group} kind="failover" mayLoseData={driver?.holds_data || group.spec?.kind === "database"}>
-          {standbys
-            ? "Fences the active instance and promotes a standby. Prefer a switchover while the active instance works."
-            : "Powers the VM off and boots it on another hypervisor. Prefer a migration while the VM works."}
-        </Move>
-      </Action>
-      {away && (
-        <Action name="Failback" subject={id}>
-          <Move group={group} kind="failback">
-            {standbys
-              ? "Switches over to a standby in the home environment."
-              : "Migrates the VM to the home environment."}
-          </Move>
-        </Action>
-      )}
-      {standbys && (
-        <Action name="Drill" subject={id}>
-          <Move group={group} kind="drill">
-            Tests a copy of a standby. Traffic is not affected.
-          </Move>
-        </Action>
-      )}
-      {!!group.spec?.remedies?.length && (
-        <Action name="Remedy" subject={id}>
-          <Remedy group={group} />
-        </Action>
-      )}
-      <Action name="Add standby" subject={id}>
-        {group.spec?.external || group.spec?.systemd ? (
-          <Start group={group} request={{ kind: "pre-provision" }}>
-            <Text>Returns a listed member to service as a standby.</Text>
-          </Start>
-        ) : (
-          <AddStandby group={group} />
-        )}
-      </Action>
-      {!group.spec?.external && (
-        <Action name="Restart" subject={id}>
-          <Start group={group} request={{ kind: "restart" }}>
-            <Text>
-              Restarts the resources one at a time, which applies pending changes.
-              {group.spec?.postgres && " Restarting the primary empties unlogged tables."}
-            </Text>
-          </Start>
-        </Action>
-      )}
-      {group.spec?.postgres?.pgbackrest && (
-        <Action name="Restore" subject={id}>
-          <Restore group={group} />
-        </Action>
-      )}
       {driver?.rollouts && (
         <Action name="Rollout" subject={id}>
           <Rollout group={group} />
         </Action>
       )}
-      <SetHold mode="pause" scope="group" name={id} />
-      <SetHold mode="maintenance" scope="group" name={id} />
-      <Action name="Delete" subject={id}>
-        <DeleteGroup id={id ?? ""} />
-      </Action>
+      <ActionMenu
+        destructive={
+          <Action name="Delete" subject={id}>
+            <DeleteGroup id={id ?? ""} />
+          </Action>
+        }
+      >
+        <Action name="Failover" subject={id}>
+          <Move group={group} kind="failover" mayLoseData={driver?.holds_data || group.spec?.kind === "database"}>
+            {standbys
+              ? "Fences the active instance and promotes a standby. Prefer a switchover while the active instance works."
+              : "Powers the VM off and boots it on another hypervisor. Prefer a migration while the VM works."}
+          </Move>
+        </Action>
+        {away && (
+          <Action name="Failback" subject={id}>
+            <Move group={group} kind="failback">
+              {standbys
+                ? "Switches over to a standby in the home environment."
+                : "Migrates the VM to the home environment."}
+            </Move>
+          </Action>
+        )}
+        {standbys && (
+          <Action name="Drill" subject={id}>
+            <Move group={group} kind="drill">
+              Tests a copy of a standby. Traffic is not affected.
+            </Move>
+          </Action>
+        )}
+        {!!group.spec?.remedies?.length && (
+          <Action name="Remedy" subject={id}>
+            <Remedy group={group} />
+          </Action>
+        )}
+        <Action name="Add standby" subject={id}>
+          {group.spec?.external || group.spec?.systemd ? (
+            <Start group={group} request={{ kind: "pre-provision" }}>
+              <Text>Returns a listed member to service as a standby.</Text>
+            </Start>
+          ) : (
+            <AddStandby group={group} />
+          )}
+        </Action>
+        {!group.spec?.external && (
+          <Action name="Restart" subject={id}>
+            <Start group={group} request={{ kind: "restart" }}>
+              <Text>
+                Restarts the resources one at a time, which applies pending changes.
+                {group.spec?.postgres && " Restarting the primary empties unlogged tables."}
+              </Text>
+            </Start>
+          </Action>
+        )}
+        {group.spec?.postgres?.pgbackrest && (
+          <Action name="Restore" subject={id}>
+            <Restore group={group} />
+          </Action>
+        )}
+        <SetHold mode="pause" scope="group" name={id} />
+        <SetHold mode="maintenance" scope="group" name={id} />
+      </ActionMenu>
     </LinkedActions>
   );
 }

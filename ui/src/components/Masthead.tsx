@@ -1,6 +1,5 @@
 import { Button, Container, Group, Text, useComputedColorScheme, useMantineColorScheme } from "@mantine/core";
 import { useMutation } from "@tanstack/react-query";
-import { Link, useLocation } from "wouter";
 import { api, call } from "../api/client";
 import { useIdentity, useStatus } from "../api/queries";
 import { useWatch } from "../api/watch";
@@ -8,23 +7,9 @@ import { clock } from "../format";
 import logo from "../logo.svg";
 import { Notice } from "./basics";
 import { DatacenterNotice } from "./DatacenterNotice";
-
-const pages = {
-  "/": "Overview",
-  "/forecast": "Forecast",
-  "/operations": "Operations",
-  "/rollouts": "Rollouts",
-  "/nodes": "Nodes",
-  "/environments": "Environments",
-  "/datacenters": "Datacenters",
-  "/cost": "Cost",
-  "/models": "Models",
-  "/events": "Events",
-  "/security": "Security",
-};
+import { SectionPages, Sections } from "./Navigation";
 
 export function Masthead() {
-  const [path] = useLocation();
   const identity = useIdentity().data;
   const status = useStatus();
   const streaming = useWatch();
@@ -52,13 +37,7 @@ export function Masthead() {
             </Text>
             <Text c="dimmed">{status.data?.cluster}</Text>
           </Group>
-          <nav aria-label="Main">
-            {Object.entries(pages).map(([href, name]) => (
-              <Link key={href} href={href} aria-current={href === path ? "page" : undefined}>
-                {name}
-              </Link>
-            ))}
-          </nav>
+          <Sections />
           <Group gap="xs">
             <Text c="dimmed" visibleFrom="sm">
               {streaming && !stale ? "Live" : "Connecting"} · {identity?.name} ({identity?.role})
@@ -71,6 +50,7 @@ export function Masthead() {
             </Button>
           </Group>
         </Group>
+        <SectionPages />
       </Container>
       <DatacenterNotice />
       {stale && (

@@ -21,7 +21,7 @@ export function Score({ score, thresholds }: { score?: Message<"FailureScore">; 
         value={percent}
         flex={1}
         miw={60}
-        color={percent >= activate ? "red" : percent >= preprovision ? "orange" : "teal"}
+        color={percent >= activate ? "red" : percent >= preprovision ? "orange" : "gray"}
       />
       {score.stale && <Status of="stale" />}
     </Group>

@@ -1,5 +1,6 @@
 import { useQuery } from "@tanstack/react-query";
 import { api, call, type Message } from "../api/client";
+import { signalName } from "../signals";
 import { Loaded, Notice, Panel, Status } from "./basics";
 import { DataTable } from "./DataTable";
 
@@ -39,7 +40,11 @@ export function NodeWatched({ risk, watched }: { risk?: Message<"NodeRisk">; wat
   return (
     <Panel title={`Node score: ${risk ? (risk.percent ?? 0) : "unknown"}`}>
       {risk?.why?.map(({ signal, percent = 0, reason }) => (
-        <Notice key={signal} tone={percent >= riskyNode ? "warn" : "plain"} title={`${signal}: +${percent}`}>
+        <Notice
+          key={signal}
+          tone={percent >= riskyNode ? "warn" : "plain"}
+          title={`${signalName(signal)}: +${percent}`}
+        >
           {reason}
         </Notice>
       ))}

@@ -178,7 +178,7 @@ export function GroupForm({ exists }: { exists: boolean }) {
           <SelectField
             field="listen.protocol"
             label="Protocol"
-            options={["tcp", "http", "postgres"]}
+            options={["tcp", "http", "http2", "grpc", "postgres"]}
             placeholder="tcp"
           />
           <SelectField field="listen.tls" label="Client TLS" options={["terminate", "pass"]} placeholder="none" />

@@ -1,4 +1,4 @@
-import { LinesField, SelectField } from "./fields";
+import { LinesField, SelectField, TextField } from "./fields";
 
 export function RoutingFields() {
   return (
@@ -8,6 +8,19 @@ export function RoutingFields() {
         label="Site names"
         rows={1}
         help="Lets groups share an address. One per line, such as shop.example.com or *.example.com."
+      />
+      <LinesField
+        field="listen.paths"
+        label="Path prefixes"
+        rows={1}
+        placeholder="all"
+        help="Lets HTTP groups share a site name. One per line, such as /api."
+      />
+      <TextField
+        field="listen.redirect_from"
+        label="Redirect to HTTPS from"
+        placeholder="none"
+        help="A host:port, such as 0.0.0.0:80. Set Client TLS to terminate."
       />
       <SelectField field="listen.affinity" label="Session affinity" options={["cookie", "source"]} placeholder="none" />
       <SelectField

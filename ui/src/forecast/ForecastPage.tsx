@@ -3,6 +3,7 @@ import { useForecasts } from "../api/queries";
 import { GroupLink, Hint, Loaded, Notice, Page, Status, useParam } from "../components/basics";
 import { Pager, pageSize } from "../components/DataTable";
 import { duration, minute, quantity, unix } from "../format";
+import { signalName } from "../signals";
 import { AccuracyPanel } from "./AccuracyPanel";
 import { ForecastChart } from "./ForecastChart";
 import { Due, forecastKey, Owner, ownerOf, percent, percentUsed, type Forecast } from "./parts";
@@ -70,7 +71,9 @@ function Row({ forecast: f, now }: { forecast: Forecast; now: number }) {
       <SimpleGrid cols={{ base: 1, md: 2 }}>
         <Stack gap={6}>
           <Group gap="xs">
-            <Title order={2}>{f.series}</Title>
+            <Title order={2} title={f.series}>
+              {signalName(f.series)}
+            </Title>
             <Status of={f.status} />
           </Group>
           <Group gap="xs">

@@ -1,6 +1,7 @@
 import { Group, Stack, Text } from "@mantine/core";
 import { useForecasts } from "../api/queries";
 import { Hint, Loaded, Panel, Status, To } from "../components/basics";
+import { signalName } from "../signals";
 import { Due, forecastKey, Owner, percentUsed } from "./parts";
 
 /** The Overview's summary: the most urgent series, or else the fullest. */
@@ -16,7 +17,9 @@ export function ForecastPanel() {
             {forecasts.map((f) => (
               <Stack key={forecastKey(f)} gap={2}>
                 <Group gap="xs">
-                  <Text fw={600}>{f.series}</Text>
+                  <Text fw={600} title={f.series}>
+                    {signalName(f.series)}
+                  </Text>
                   <Text flex={1}>{percentUsed(f)}</Text>
                   <Status of={f.status} />
                 </Group>

@@ -3,22 +3,28 @@ import { Link } from "wouter";
 import { AlertFix, DecisionFix, ProtectionFix } from "../actions/fixes";
 import { GroupActions } from "../actions/GroupActions";
 import { Holds } from "../actions/holds";
-import { MarkPrediction, OperationActions } from "../actions/operations";
+import { OperationActions } from "../actions/operations";
 import { hasStatus, type Message } from "../api/client";
 import { useDrivers, useGroup, useHasRole, useOperation, useOperations, useStatus } from "../api/queries";
-import { Hint, Loaded, Notice, Page, Panel, Status, Time, To } from "../components/basics";
+import { Hint, Loaded, Notice, Page, Panel, Status, To } from "../components/basics";
 import { OperationTimeline } from "../components/OperationTimeline";
-import { Plan, ProtectionNotice } from "../components/Plan";
+import { ProtectionNotice } from "../components/Plan";
 import { Reason } from "../components/Reason";
+import { alertName } from "../format";
 import { OperationLink, OperationTable } from "../pages/Operations";
+import { groupStatus } from "../status";
 import { Backups } from "./Backups";
+import { Clients } from "./Clients";
+import { Explanation } from "./Explanation";
+import { Instances } from "./Instances";
 import { Logs } from "./Logs";
 import { Probes } from "./Probes";
 import { Protection } from "./Protection";
 import { Reads } from "./Reads";
 import { Remedies } from "./Remedies";
 import { Risk } from "./Risk";
-import { Topology, Traffic } from "./Topology";
+import { summarize } from "./summary";
+import { Traffic } from "./Traffic";
 
 const shownWarnings: readonly (string | undefined)[] = [
   "SeriesMissing",
@@ -35,6 +41,12 @@ export default function GroupPage({ id }: { id: string }) {
   const policy = { ...useDrivers().data?.default_policy, ...query.data?.group?.spec?.policy };
   const mayEdit = useHasRole("operator");
   const latest = query.data?.group?.operation ?? operations[0]?.id;
+  const summary = summarize(query.data?.group ?? {}, policy);
+  const failed = summary.state === "Failed";
+  const alerts = status?.alert_list?.filter(
+    (a) => a.group === id && (a.severity === "critical" || shownWarnings.includes(a.name)),
+  );
+  const faultHasAlert = alerts?.some((a) => a.name === "GroupDown" || a.name === "InstanceUnhealthy");
   if (query.data && hasStatus(query.error, 404))
     return (
       <Page title={id}>
@@ -50,37 +62,33 @@ export default function GroupPage({ id }: { id: string }) {
           title={id}
           badges={
             <>
-              <Status of={group.deleting ? "deleting" : group.state} />
-              <Status of={group.protection?.state} />
+              <Status of={groupStatus(summary)} />
               <Hint>
+                {summary.instances && `${summary.serving} of ${summary.instances} serving · `}
                 {group.spec?.driver} · autonomy {policy.autonomy}
               </Hint>
             </>
           }
           actions={
             <>
-              <GroupActions group={group} />
-              <Button size="xs" variant="default" component={Link} href={`/forecast?group=${id}`}>
-                Forecast
-              </Button>
               <Button size="xs" component={Link} href={`/groups/${id}/edit`}>
                 {mayEdit ? "Edit" : "View spec"}
               </Button>
+              <GroupActions group={group} />
             </>
           }
         >
-          {status?.alert_list
-            ?.filter((a) => a.group === id && (a.severity === "critical" || shownWarnings.includes(a.name)))
-            .map((a) => (
-              <Notice
-                key={`${a.name} ${a.node} ${a.subject}`}
-                tone={a.severity === "critical" ? "bad" : "warn"}
-                title={a.name}
-              >
-                <Reason text={a.summary} />
-                {a.name === "GroupDown" ? <DecisionFix group={group} decision={decision} /> : <AlertFix alert={a} />}
-              </Notice>
-            ))}
+          {summary.fault && !faultHasAlert && <Notice tone={summary.serving ? "warn" : "bad"}>{summary.fault}</Notice>}
+          {alerts?.map((a) => (
+            <Notice
+              key={`${a.name} ${a.node} ${a.subject}`}
+              tone={a.severity === "critical" ? "bad" : "warn"}
+              title={alertName(a.name)}
+            >
+              <Reason text={a.summary} />
+              {a.name === "GroupDown" ? <DecisionFix group={group} decision={decision} /> : <AlertFix alert={a} />}
+            </Notice>
+          ))}
           {operations
             .filter((op) => op.state === "awaiting_approval")
             .map((op) => (
@@ -97,38 +105,28 @@ export default function GroupPage({ id }: { id: string }) {
               The leader of the federation log is unreachable, so this page shows the last known state.
             </Notice>
           )}
+          <Clients group={group} />
           <ProtectionNotice protection={group.protection} fix={<ProtectionFix group={id} level={group.protection} />} />
           <div className="columns">
             <Stack>
-              <Topology group={group} policy={policy} />
-              <Risk group={group} policy={policy} operations={operations} />
+              <Instances group={group} policy={policy} />
+              {/* After an instance has failed, its probes and logs matter more than the prediction. */}
+              {!failed && <Risk group={group} policy={policy} operations={operations} />}
               <Probes group={id} />
               <Logs group={id} resources={group.resources} />
+              {failed && <Risk group={group} policy={policy} operations={operations} />}
               <Remedies group={group} />
               <Panel title="Operations" actions={<To href={`/events?group=${id}`}>Events</To>}>
                 <OperationTable operations={operations} empty="No operations yet." />
               </Panel>
             </Stack>
             <Stack>
+              <Explanation group={group} summary={summary} decision={decision} />
               <Traffic group={group} />
               <Reads group={group} />
               <Protection group={group} />
               <Backups group={group} />
               {latest && <LatestOperation id={latest} />}
-              <Panel
-                title="Explanation"
-                actions={
-                  <Hint>
-                    <Time at={decision?.at} />
-                  </Hint>
-                }
-              >
-                {decision ? <Plan decision={decision} /> : <Hint>The planner has not evaluated this group yet.</Hint>}
-                <DecisionFix group={group} decision={decision} />
-                {decision?.predictive && decision.class?.startsWith("recommend-") && (
-                  <MarkPrediction subject={decision.id ?? ""} />
-                )}
-              </Panel>
             </Stack>
           </div>
         </Page>

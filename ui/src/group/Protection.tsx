@@ -3,6 +3,7 @@ import { ProtectionFix } from "../actions/fixes";
 import type { Message } from "../api/client";
 import { Hint, Notice, Panel, Status, Time, To } from "../components/basics";
 import { Reason } from "../components/Reason";
+import { isActive } from "../status";
 
 function Level({ title, group, level }: { title: string; group?: string; level: Message<"ProtectionLevel"> }) {
   return (
@@ -32,7 +33,7 @@ function Level({ title, group, level }: { title: string; group?: string; level: 
 export function Protection({ group: { protection, spec, resources } }: { group: Message<"Group"> }) {
   if (!protection?.state) return null;
   const { environment, reason, warning } = protection;
-  const active = resources?.find((r) => r.role === "writer" || r.role === "serving")?.environment;
+  const active = resources?.find(isActive)?.environment;
   return (
     <Panel title="Protection" actions={active && <To href={`/environments?lost=${active}`}>If {active} is lost</To>}>
       <Level title="Loss of the host" group={spec?.id} level={protection} />

@@ -1,6 +1,7 @@
 import type { Message } from "../api/client";
 import { Panel, Status, Time, To } from "../components/basics";
 import { DataTable } from "../components/DataTable";
+import { signalName } from "../signals";
 
 const names: Record<string, string> = { command: "Command", "new-process": "New process", move: "Move" };
 
@@ -15,7 +16,7 @@ export function Remedies({ group }: { group: Message<"Group"> }) {
         rowKey={(r) => r.operation}
         empty="No remedy has been tried yet."
         columns={{
-          Signal: (r) => r.signal,
+          Signal: (r) => <span title={r.signal}>{signalName(r.signal)}</span>,
           Remedy: (r) => <To href={`/operations/${r.operation}`}>{names[r.remedy ?? ""] ?? r.remedy}</To>,
           Result: (r) => <Status of={r.result} />,
           Tried: (r) => <Time at={r.at} />,

@@ -1,21 +1,14 @@
-import { Group, NativeSelect, SegmentedControl, Text, Title } from "@mantine/core";
+import { Group, NativeSelect, Text, Title } from "@mantine/core";
 import { useQuery } from "@tanstack/react-query";
 import { api, call, type Message } from "../api/client";
-import { useHistory } from "../api/queries";
-import { Hint, Loaded, Panel, useParam } from "../components/basics";
+import { Hint, Loaded, Panel, To, useParam } from "../components/basics";
 import { Reason } from "../components/Reason";
 import { Chart, toLine } from "../components/Chart";
 import { ResourceWatched } from "../components/Watched";
 import { duration, quantity, seconds, unix } from "../format";
+import { signalName } from "../signals";
 import { standbyThresholds } from "./thresholds";
-
-const windows = new Map([
-  ["5m", 300],
-  ["15m", 900],
-  ["1h", 3600],
-  ["6h", 21_600],
-  ["24h", 86_400],
-]);
+import { TimeRange, useGroupHistory } from "./TimeRange";
 
 interface Props {
   group: Message<"Group">;
@@ -25,13 +18,8 @@ interface Props {
 
 /** The Failure Score over time, and the metrics behind one resource's score. */
 export function Risk({ group, policy, operations }: Props) {
-  const [window, setWindow] = useParam("window");
   const [chosen, setChosen] = useParam("resource");
-  const span = windows.get(window) ?? 900;
-  const history = useHistory(group.spec?.id ?? "", span);
-  const series = history.data?.series ?? [];
-  const now = unix(history.data?.at);
-  const range: [number, number] = [Math.max(now - span, Math.min(unix(group.created_at), now - 60)), now];
+  const { history, series, range } = useGroupHistory(group);
   const resources = group.resources ?? [];
   const risk = (r: Message<"Resource">) =>
     Math.floor((group.scores?.find((s) => s.resource === r.id)?.percent ?? 0) / 10) + (r.state === "Active" ? 0.5 : 0);
@@ -41,13 +29,10 @@ export function Risk({ group, policy, operations }: Props) {
       <Panel
         title="Failure Score"
         actions={
-          <SegmentedControl
-            size="xs"
-            aria-label="Time range"
-            data={[...windows.keys()]}
-            value={window || "15m"}
-            onChange={setWindow}
-          />
+          <Group>
+            <To href={`/forecast?group=${group.spec?.id}`}>Forecast</To>
+            <TimeRange />
+          </Group>
         }
       >
         <Hint>
@@ -134,7 +119,9 @@ function Metrics({ id, series, range }: { id: string; series: Message<"HistorySe
                 return (
                   <div key={`${signal} ${i}`}>
                     <Group justify="space-between">
-                      <Title order={3}>{signal}</Title>
+                      <Title order={3} title={signal}>
+                        {signalName(signal)}
+                      </Title>
                       {percent && <Text fw={600}>+{Math.round(percent)} points</Text>}
                     </Group>
                     {past && <MetricChart series={past} forecast={current?.to_limit} range={range} />}

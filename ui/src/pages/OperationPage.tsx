@@ -5,6 +5,7 @@ import { Hint, Loaded, Notice, Page, Panel, To } from "../components/basics";
 import { Chart, toLine } from "../components/Chart";
 import { OperationTimeline } from "../components/OperationTimeline";
 import { Plan } from "../components/Plan";
+import { TrafficComparison } from "../components/TrafficComparison";
 import { label, seconds, unix } from "../format";
 
 export default function OperationPage({ id }: { id: string }) {
@@ -44,8 +45,8 @@ export default function OperationPage({ id }: { id: string }) {
 
 const titles: Record<string, string> = {
   score: "Failure Score",
-  "latency.level": "Latency (p99)",
-  "errors.rate": "Error rate",
+  "latency.level": "Latency reported by the service (p99)",
+  "errors.rate": "Error rate reported by the service",
 };
 
 /** The source and the destination side by side, on the signals that canary analysis uses. */
@@ -89,24 +90,27 @@ function Comparison({ operation, waiting }: { operation: Message<"Operation">; w
           if (signals.length === 0)
             return <Hint>No metrics are stored for this period. History is kept for 24 hours.</Hint>;
           return (
-            <div className="tiles charts">
-              {signals.map((signal) => {
-                const sides = own.filter((s) => s.signal === signal);
-                const name = titles[signal] ?? `Response time of ${signal.replace(".", " ")}`;
-                return (
-                  <div key={signal}>
-                    <Title order={3}>{name}</Title>
-                    <Chart
-                      name={name}
-                      height={160}
-                      unit={sides[0]?.unit}
-                      range={[from - seconds(sides[0]?.step), until]}
-                      lines={sides.map((s) => ({ ...toLine(s), name: `${s.resource} (${roles.get(s.resource)})` }))}
-                    />
-                  </div>
-                );
-              })}
-            </div>
+            <>
+              <TrafficComparison roles={roles} series={own} range={[from, until]} />
+              <div className="tiles charts">
+                {signals.map((signal) => {
+                  const sides = own.filter((s) => s.signal === signal);
+                  const name = titles[signal] ?? `Response time of ${signal.replace(".", " ")}`;
+                  return (
+                    <div key={signal}>
+                      <Title order={3}>{name}</Title>
+                      <Chart
+                        name={name}
+                        height={160}
+                        unit={sides[0]?.unit}
+                        range={[from - seconds(sides[0]?.step), until]}
+                        lines={sides.map((s) => ({ ...toLine(s), name: `${s.resource} (${roles.get(s.resource)})` }))}
+                      />
+                    </div>
+                  );
+                })}
+              </div>
+            </>
           );
         }}
       </Loaded>

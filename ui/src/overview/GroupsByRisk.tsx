@@ -1,0 +1,119 @@
+import { Checkbox, Group, Text, TextInput } from "@mantine/core";
+import type { Message } from "../api/client";
+import { useSummaries } from "../api/queries";
+import { GroupLink, Hint, Loaded, NodeLinks, Panel, Status, statusLabel, useParam } from "../components/basics";
+import { DataTable, Pager, pageSize } from "../components/DataTable";
+import { Reason } from "../components/Reason";
+import { signalName } from "../signals";
+import { groupStatus } from "../status";
+
+export function GroupsByRisk() {
+  const [search, setSearch] = useParam("search");
+  const [unprotected, setUnprotected] = useParam("unprotected");
+  const [skip, setSkip] = useParam("offset");
+  const [order, setOrder] = useParam("order");
+  const offset = Number(skip) || 0;
+  const query = useSummaries({ search, unprotected: !!unprotected, order_by: order, offset, page_size: pageSize });
+  const filters = (
+    <Group>
+      <Checkbox
+        size="xs"
+        label="Unprotected only"
+        checked={!!unprotected}
+        onChange={(event) => {
+          setUnprotected(event.target.checked ? "1" : "");
+          setSkip("");
+        }}
+      />
+      <TextInput
+        size="xs"
+        type="search"
+        aria-label="Search groups"
+        placeholder="Search groups"
+        value={search}
+        onChange={(event) => {
+          setSearch(event.target.value);
+          setSkip("");
+        }}
+      />
+    </Group>
+  );
+  return (
+    <Panel title="Groups by risk" actions={filters}>
+      <Loaded query={query}>
+        {({ groups, total = 0 }) => (
+          <>
+            <DataTable
+              name="Groups"
+              server={{
+                keys: {
+                  Group: "id",
+                  "Failure Score": "score",
+                  Status: "state",
+                  Protection: "protection",
+                  "Active on": "node",
+                },
+                order,
+                onOrder: (next) => {
+                  setOrder(next);
+                  setSkip("");
+                },
+              }}
+              rows={groups}
+              rowKey={(g) => g.id}
+              empty={
+                search || unprotected || offset
+                  ? "No group matches the filter."
+                  : "No groups yet. A group is a service or database with its standbys. Choose New group, or run forestall group apply -f FILE."
+              }
+              columns={{
+                Group: (g) => (
+                  <>
+                    <GroupLink id={g.id} />
+                    <Text size="xs" c="dimmed" className="nowrap">
+                      {g.driver} · {g.autonomy}
+                    </Text>
+                  </>
+                ),
+                Status: (g) => (
+                  <>
+                    <Status of={g.stale ? "stale" : groupStatus(g)} />
+                    {g.stale && <Hint>last known: {groupStatus(g)}</Hint>}
+                  </>
+                ),
+                Cause: cause,
+                Instances: (g) => g.instances && `${g.serving ?? 0} of ${g.instances}`,
+                "Failure Score": ({ score }) =>
+                  score && `${Math.round(score.percent ?? 0)}${score.stale ? " (stale)" : ""}`,
+                Protection: (g) => (
+                  <>
+                    {statusLabel(g.protection?.state ?? "")}
+                    {unprotected && (
+                      <Hint>
+                        <Reason text={g.protection?.reason} />
+                      </Hint>
+                    )}
+                  </>
+                ),
+                "Active on": (g) => <NodeLinks ids={[...new Set(g.nodes)]} />,
+              }}
+            />
+            <Pager offset={offset} total={total} onChange={(next) => setSkip(String(next))} />
+          </>
+        )}
+      </Loaded>
+    </Panel>
+  );
+}
+
+function cause({ fault, instances = 0, serving = 0, score }: Message<"GroupSummary">) {
+  if (fault)
+    return (
+      <Text lineClamp={3} title={fault} style={{ overflowWrap: "anywhere" }}>
+        {fault}
+      </Text>
+    );
+  if (serving < instances) return `${instances - serving} not started`;
+  const top = score?.why?.[0];
+  return top && (score.percent ?? 0) >= 1 && <span title={top.reason}>{signalName(top.signal)}</span>;
+}

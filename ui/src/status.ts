@@ -1,0 +1,16 @@
+import type { Message } from "./api/client";
+
+type Summary = Message<"GroupSummary">;
+
+/** A group's one status. "down" and "degraded" follow the rules of the server's totals. */
+export function groupStatus({ state, instances, serving = 0, fault, score, preprovision = Infinity }: Summary) {
+  if (!instances) return state; // stopped, being deleted, or reported by an older server
+  if (serving === 0) return fault ? "down" : "pending";
+  if (fault || serving < instances) return "degraded";
+  if ((score?.percent ?? 0) >= preprovision) return "at risk";
+  return state === "Active" ? "healthy" : state;
+}
+
+export const isActive = ({ role }: Message<"Resource">) => role === "serving" || role === "writer";
+
+export const isDown = ({ state }: Message<"Resource">) => state === "Failed" || state === "Stopped";

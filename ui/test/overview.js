@@ -1,0 +1,85 @@
+import assert from "node:assert/strict";
+import { desktop, phone } from "./browser.js";
+
+/** Finds a group that is down and its cause on the overview's first screen, at both widths, and opens the group. */
+export async function findFailingGroup({ page, visit, link, panel, resize, onFirstScreen, inspect }, id, cause) {
+  await visit("Overview");
+  const row = panel("Groups by risk").locator("tbody tr").first();
+  for (const size of [phone, desktop]) {
+    await resize(size);
+    for (const part of [link(id, row), row.getByText(cause), page.locator(".total.tone-bad", { hasText: "Down" })])
+      await onFirstScreen(part);
+  }
+  assert.deepEqual(await row.locator(".status").allInnerTexts(), ["Down"]);
+  await onFirstScreen(panel("Top alerts").getByText("Group down"));
+  await inspect(`overview-${id}-down`);
+  await link(id, row).click();
+}
+
+/** Replaces API responses to show 200 groups, and a group with four instances. The group shop must be active. */
+export async function browseManyGroups(ui) {
+  const { page, get, panel, see, visit, capture } = ui;
+  const [status, { group }, summaries] = await Promise.all(
+    ["status", "groups/shop", "group-summaries"].map((path) => get(`/v1/${path}`)),
+  );
+  const fault = "shop-1: probe page returned <b>503</b>";
+  const trouble = [
+    { id: "shop", state: "Failed", serving: 0, fault },
+    { state: "Failed", serving: 2, fault: "service-1-2: the process exited with status 137" },
+    { serving: 1 },
+    { score: { percent: 55, why: [{ signal: "probe.page.failures.forecast" }] } },
+  ];
+  const groups = Array.from({ length: 200 }, (_, i) => ({
+    ...summaries.groups[0],
+    id: `service-${i}`,
+    state: "Active",
+    fault: undefined,
+    score: {},
+    instances: 3,
+    serving: 3,
+    ...trouble[i],
+  }));
+  const active = [2, 3, 4].map((n) => ({ ...group.resources[0], id: `shop-${n}`, state: "Active" }));
+  const responses = {
+    status: () => ({
+      ...status,
+      groups: 200,
+      alert_list: [{ name: "GroupDown", group: "shop", severity: "critical", summary: fault }],
+    }),
+    "group-summaries?*": (query) => ({
+      groups: groups.slice(0, Number(query.get("page_size"))),
+      total: 200,
+      down: 1,
+      degraded: 2,
+    }),
+    "groups/shop": () => ({
+      group: {
+        ...group,
+        state: "Active",
+        spec: { ...group.spec, instances: 3 },
+        resources: [{ ...group.resources[0], role: "none", state: "quarantine" }, ...active],
+        route: { endpoints: active.map(({ id }) => ({ resource: id, weight: 100 })) },
+      },
+      decision: { reason: "an outdated forecast", at: group.created_at },
+    }),
+  };
+  for (const [path, respond] of Object.entries(responses))
+    await page.route(`**/v1/${path}`, (route) =>
+      route.fulfill({ json: respond(new URL(route.request().url()).searchParams) }),
+    );
+
+  await visit("Overview");
+  await see('Probe "page" failures, trend');
+  await see("2 of 3");
+  const statuses = await panel("Groups by risk").locator(".status").allInnerTexts();
+  assert.deepEqual(statuses.slice(0, 5), ["Down", "Degraded", "Degraded", "At risk", "Healthy"]);
+  await findFailingGroup(ui, "shop", fault);
+
+  await see("33%", panel("Traffic"));
+  await see("Quarantine", panel("Instances").getByRole("row").last());
+  await see("All active instances are healthy", panel("Explanation"));
+  assert.ok(await page.getByText("an outdated forecast").isHidden());
+  await capture("group-instances");
+  await page.unrouteAll({ behavior: "wait" });
+  await page.reload();
+}
