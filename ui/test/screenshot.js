@@ -26,7 +26,7 @@ try {
       limits: { memory: "256MiB" },
     },
     probes: [{ name: "health", type: "http", http: { path: "/healthz" } }],
-    listen: { address: listen, nodes: ["west-2"] },
+    listen: { address: listen, protocol: "http", nodes: ["west-2"] },
     standbys: [{ when: { always: true }, environment: "west", hosts: { names: ["west-1"] } }],
     policy: { autonomy: "auto" },
   };

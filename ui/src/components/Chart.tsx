@@ -151,7 +151,7 @@ export function Chart(props: Props) {
             stroke: palette[i % palette.length],
             width: 2,
             dash: line.dashed ? [6, 4] : undefined,
-            points: { show: (self, n) => self.data[n]?.length === 1 },
+            points: { show: () => latest.current.lines[i]?.values.length === 1 },
             value: (_plot, value: number | null, _series, index) => {
               const shown = index === null ? latest.current.lines[i]?.values.at(-1) : value;
               return shown == null ? "–" : quantity(shown, unit);

@@ -24,10 +24,19 @@ function condition(summary: Message<"GroupSummary">): string {
   return `${score?.resource} has a Failure Score of ${Math.round(score?.percent ?? 0)}${signal ? ` (${signalName(signal)})` : ""}`;
 }
 
+const nouns: Record<string, string> = {
+  "pre-provision": "a new instance",
+  migrate: "a migration",
+  "rolling-restart": "a rolling restart",
+  deprovision: "the removal of an instance",
+};
+
+const nounOf = (kind?: string) => (kind ? (nouns[kind] ?? `a ${kind}`) : "an operation");
+
 function response({ group, summary, decision }: Props): string {
-  if (group.operation) return `, and a ${decision?.operation ?? "change"} has been requested`;
+  if (group.operation) return `, and ${nounOf(decision?.operation)} has been requested`;
   const recommended = decision?.class?.match(/^recommend-(.+)/)?.[1];
-  if (recommended) return `, and the planner recommends a ${recommended}`;
+  if (recommended) return `, and the planner recommends ${nounOf(recommended)}`;
   const guard = decision?.guards?.find((g) => !g.ok)?.name;
   const blocked =
     guard && guard !== "suspicion" && !decision?.operation && summary.instances && groupStatus(summary) !== "healthy";

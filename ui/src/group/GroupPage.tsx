@@ -106,7 +106,12 @@ export default function GroupPage({ id }: { id: string }) {
             </Notice>
           )}
           <Clients group={group} />
-          <ProtectionNotice protection={group.protection} fix={<ProtectionFix group={id} level={group.protection} />} />
+          {groupStatus(summary) !== "down" && (
+            <ProtectionNotice
+              protection={group.protection}
+              fix={<ProtectionFix group={id} level={group.protection} />}
+            />
+          )}
           <div className="columns">
             <Stack>
               <Instances group={group} policy={policy} />

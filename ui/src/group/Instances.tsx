@@ -39,7 +39,10 @@ export function Instances({ group, policy }: { group: Message<"Group">; policy: 
             ),
           },
           Status: (r) => <Status of={r.state} />,
-          Role: (r) => (r.role === "standby" ? `Standby (${r.tier})` : isActive(r) && label(r.role)),
+          Role: (r) =>
+            r.role === "standby"
+              ? `Standby (${r.tier})`
+              : (r.role === "writer" || (isActive(r) && !isDown(r))) && label(r.role),
           Node: (r) => (
             <>
               <NodeLink id={r.node} /> in {r.environment}

@@ -1,4 +1,4 @@
-import { Anchor, Group, Text } from "@mantine/core";
+import { Anchor, Box, Group, Text } from "@mantine/core";
 import { AlertFix } from "../actions/fixes";
 import type { Message } from "../api/client";
 import { GroupLink, Panel, Status, Time } from "../components/basics";
@@ -13,30 +13,33 @@ const keyOf = (a: Alert) => [a.name, a.group, a.node, a.subject].join();
 const criticalFirst = (alerts: Alert[] = []) =>
   alerts.toSorted((a, b) => Number(b.severity === "critical") - Number(a.severity === "critical"));
 
+/** Hidden in the single-column layout, where it would follow the full list. */
 export function TopAlerts({ alerts }: { alerts?: Alert[] }) {
   if (!alerts?.length) return null;
   return (
-    <Panel
-      title="Top alerts"
-      actions={
-        <Anchor href="#alerts" size="sm" fw={600}>
-          Show all
-        </Anchor>
-      }
-    >
-      {criticalFirst(alerts)
-        .slice(0, 4)
-        .map((a) => (
-          <div key={keyOf(a)}>
-            <Group gap="xs">
-              <Status of={a.severity} />
-              <Text fw={600}>{alertName(a.name)}</Text>
-              <GroupLink id={a.group} />
-            </Group>
-            <Text lineClamp={2}>{a.summary}</Text>
-          </div>
-        ))}
-    </Panel>
+    <Box visibleFrom="md">
+      <Panel
+        title="Top alerts"
+        actions={
+          <Anchor href="#alerts" size="sm" fw={600}>
+            Show all
+          </Anchor>
+        }
+      >
+        {criticalFirst(alerts)
+          .slice(0, 4)
+          .map((a) => (
+            <div key={keyOf(a)}>
+              <Group gap="xs">
+                <Status of={a.severity} />
+                <Text fw={600}>{alertName(a.name)}</Text>
+                <GroupLink id={a.group} />
+              </Group>
+              <Text lineClamp={2}>{a.summary}</Text>
+            </div>
+          ))}
+      </Panel>
+    </Box>
   );
 }
 

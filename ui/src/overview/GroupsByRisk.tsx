@@ -109,7 +109,7 @@ export function GroupsByRisk() {
 function cause({ fault, instances = 0, serving = 0, score }: Message<"GroupSummary">) {
   if (fault)
     return (
-      <Text lineClamp={3} title={fault} style={{ overflowWrap: "anywhere" }}>
+      <Text lineClamp={4} miw={160} title={fault} style={{ overflowWrap: "anywhere" }}>
         {fault}
       </Text>
     );
