@@ -11,6 +11,12 @@ export function groupStatus({ state, instances, serving = 0, fault, score, prepr
   return state === "Active" ? "healthy" : state;
 }
 
+/** A fault is recorded when the health changes. If it quotes a score, this returns the score's current reason. */
+export function currentFault({ fault, score }: Summary) {
+  if (!score || !fault?.includes(": score ")) return fault;
+  return `${score.resource}: ${score.why?.[0]?.reason ?? "its Failure Score was high recently"}`;
+}
+
 export const isActive = ({ role }: Message<"Resource">) => role === "serving" || role === "writer";
 
 export const isDown = ({ state }: Message<"Resource">) => state === "Failed" || state === "Stopped";

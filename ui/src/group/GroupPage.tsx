@@ -12,7 +12,7 @@ import { ProtectionNotice } from "../components/Plan";
 import { Reason } from "../components/Reason";
 import { alertName } from "../format";
 import { OperationLink, OperationTable } from "../pages/Operations";
-import { groupStatus } from "../status";
+import { currentFault, groupStatus } from "../status";
 import { Backups } from "./Backups";
 import { Clients } from "./Clients";
 import { Explanation } from "./Explanation";
@@ -78,7 +78,9 @@ export default function GroupPage({ id }: { id: string }) {
             </>
           }
         >
-          {summary.fault && !faultHasAlert && <Notice tone={summary.serving ? "warn" : "bad"}>{summary.fault}</Notice>}
+          {summary.fault && !faultHasAlert && (
+            <Notice tone={summary.serving ? "warn" : "bad"}>{currentFault(summary)}</Notice>
+          )}
           {alerts?.map((a) => (
             <Notice
               key={`${a.name} ${a.node} ${a.subject}`}

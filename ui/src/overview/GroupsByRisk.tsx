@@ -5,7 +5,7 @@ import { GroupLink, Hint, Loaded, NodeLinks, Panel, Status, statusLabel, usePara
 import { DataTable, Pager, pageSize } from "../components/DataTable";
 import { Reason } from "../components/Reason";
 import { signalName } from "../signals";
-import { groupStatus } from "../status";
+import { currentFault, groupStatus } from "../status";
 
 export function GroupsByRisk() {
   const [search, setSearch] = useParam("search");
@@ -106,7 +106,9 @@ export function GroupsByRisk() {
   );
 }
 
-function cause({ fault, instances = 0, serving = 0, score }: Message<"GroupSummary">) {
+function cause(group: Message<"GroupSummary">) {
+  const { instances = 0, serving = 0, score } = group;
+  const fault = currentFault(group);
   if (fault)
     return (
       <Text lineClamp={4} miw={160} title={fault} style={{ overflowWrap: "anywhere" }}>
