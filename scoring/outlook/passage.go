@@ -40,7 +40,22 @@ func (p *predictor) passage(level float64) passage {
 	for i := range first.projections {
 		first.arrivals = append(first.arrivals, p.network.Predict(new(network.InputOf(&first.projections[i]))))
 	}
+	first.dropFragments()
 	return first
+}
+
+// dropFragments ignores each projection that looks far ahead from only the end of a longer and likelier one
+// with the same date. It adds nothing but the uncertainty of its short window.
+func (p passage) dropFragments() {
+	for i := range p.projections {
+		for k := range p.projections {
+			part, whole := &p.projections[i], &p.projections[k]
+			sameDate := 20*max(part.Expected-whole.Expected, whole.Expected-part.Expected) < whole.Expected
+			if sameDate && part.Pattern == whole.Pattern && 5*part.Lasted < min(whole.Lasted, part.Expected) && p.arrivals[i].Probability <= p.arrivals[k].Probability {
+				p.arrivals[i].Probability = 0
+			}
+		}
+	}
 }
 
 // unadjusted returns the shipped model's risk within the given time, and the projection on which it rests.
