@@ -79,7 +79,7 @@ policy: {autonomy: auto, prediction: off}
 		t.Fatal("the faulty release was not rolled back at its first step")
 	}
 	for _, cmd := range []*exec.Cmd{
-		rollout("good", "--steps", "60,100", "--soak", "3s"), // without the comparison of latencies, which a busy machine distorts
+		rollout("good", "--steps", "25,100", "--soak", "3s"),
 		c.Command("forestall", "group", "scale", "stock", "2", "--yes"),
 		c.Command("forestall", "group", "scale", "stock", "1", "--yes"),
 	} {
