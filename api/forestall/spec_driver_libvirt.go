@@ -263,7 +263,7 @@ func (s GroupSpec) validateVMPolicy(f *fieldChecker, l LibvirtSpec) {
 		return
 	}
 	const singleOnly = "remove this field: it applies to a single VM, and writer_policy multi replaces a VM that is down"
-	if s.Stopped() {
+	if l.State == DesiredStopped {
 		f.add("libvirt.state", l.State, singleOnly)
 	}
 	if l.ResetAfter != 0 {
@@ -273,9 +273,6 @@ func (s GroupSpec) validateVMPolicy(f *fieldChecker, l LibvirtSpec) {
 		f.add("libvirt.start_after", l.StartAfter[0], singleOnly)
 	}
 }
-
-// Stopped reports whether the spec asks for the group's VM to be shut down.
-func (s GroupSpec) Stopped() bool { return s.Libvirt != nil && s.Libvirt.State == DesiredStopped }
 
 // validateNewVMs checks the fields that describe VMs created from the image.
 func (s GroupSpec) validateNewVMs(f *fieldChecker, l LibvirtSpec) {

@@ -61,6 +61,8 @@ var specFeatures = []feature{
 	{6, onHosts | whenProbed, "workers without a port", GroupSpec.IsWorker},
 	{6, agents, "standbys.delay", GroupSpec.Delayed},
 
+	{7, servers, "state", func(s GroupSpec) bool { return s.State != "" }},
+	{7, probers, "a list or range of HTTP status codes", GroupSpec.listsStatuses},
 	{7, servers, "HTTP/2, paths and redirects", inListen(func(l *ListenSpec) bool { return l.UnsupportedField(6) != "" })},
 }
 

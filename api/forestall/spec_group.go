@@ -55,6 +55,9 @@ type GroupSpec struct {
 	// Instances is the number of active instances. More than one requires writer_policy
 	// multi. Default: 1.
 	Instances int `json:"instances,omitempty"`
+	// State is running or stopped. A stopped service keeps its spec and its instances' data, and
+	// raises no alert. It applies to the drivers process and systemd. Default: running.
+	State string `json:"state,omitempty"`
 	// DependsOn lists the groups that must run in the same environment. They move first,
 	// and this group follows.
 	DependsOn []GroupID `json:"depends_on,omitempty"`
@@ -186,7 +189,11 @@ func setDefault[T comparable](field *T, value T) {
 // Digest identifies the content of the spec, with defaults applied. It is empty for a
 // spec that cannot be encoded, which Validate rejects.
 func (s GroupSpec) Digest() string {
-	data, err := json.Marshal(s.WithDefaults())
+	s = s.WithDefaults()
+	for _, c := range s.httpChecks() {
+		setDefault(&c.Status, 200) // as agents before feature version 7 do, whose digest must match
+	}
+	data, err := json.Marshal(s)
 	if err != nil {
 		return ""
 	}

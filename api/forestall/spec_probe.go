@@ -35,31 +35,6 @@ type ProbeSpec struct {
 	Expect []string `json:"expect,omitempty"`
 }
 
-// HTTPCheck describes an HTTP request and the expected response.
-type HTTPCheck struct {
-	// Method is the HTTP method. Default: GET.
-	Method string `json:"method,omitempty"`
-	// Path is the request path, starting with a slash. Required.
-	Path string `json:"path"`
-	// Status is the expected status code. Default: 200.
-	Status int `json:"status,omitempty"`
-	// Body is text that the response body must contain.
-	Body string `json:"body,omitempty"`
-	// Timeout is the request timeout. Default: 1s.
-	Timeout Duration `json:"timeout,omitempty"`
-}
-
-func (c *HTTPCheck) withDefaults() *HTTPCheck {
-	if c == nil {
-		return nil
-	}
-	d := *c
-	setDefault(&d.Method, "GET")
-	setDefault(&d.Status, 200)
-	setDefault(&d.Timeout, Duration(time.Second))
-	return &d
-}
-
 // ProbeType describes the options and expectations that a type of probe supports.
 // Servers use it to validate specs without importing the probe implementations.
 type ProbeType struct {

@@ -56,7 +56,7 @@ func (s GroupSpec) validateRemedies(f *fieldChecker) {
 		field := fmt.Sprintf("remedies[%d]", i)
 		switch earlier := slices.IndexFunc(s.Remedies[:i], func(e RemedySpec) bool { return e.Matches(r.Signal) }); {
 		case r.Signal == "":
-			f.missing(field+".signal", "name a series that forestall group describe lists, such as disk.used")
+			f.missing(field+".signal", "name a series that forestall group describe --verbose lists, such as disk.used")
 		case len(r.Signal) > 200 || strings.TrimSpace(r.Signal) != r.Signal || strings.HasSuffix(r.Signal, ".") || strings.HasSuffix(r.Signal, "*"):
 			f.add(field+".signal", r.Signal, "use the name of a series, or its first parts, such as disk.used or memory")
 		case SeriesOf(r.Signal) != r.Signal:

@@ -62,6 +62,8 @@ func (s GroupSpec) Validate() error {
 	}
 	s.Monitoring.validate(f)
 	s.validateProbes(f)
+	s.validateStatuses(f)
+	s.validateState(f)
 	s.validateRemedies(f)
 	s.validateSecurityOptions(f)
 	if s.Listen != nil {

@@ -149,7 +149,7 @@ type Resource struct {
 	// Diverged is true if its data is from before a restore. It cannot be promoted until it has
 	// rejoined as a standby.
 	Diverged bool `json:"diverged,omitempty"`
-	// Stopped is true if it is a VM that was shut down because of libvirt.state. It keeps its role.
+	// Stopped is true if it was stopped because of GroupSpec.Stopped. It keeps its role.
 	Stopped bool `json:"stopped,omitempty"`
 	// Revision is the process configuration that it runs; see Revisions.
 	Revision int `json:"revision,omitempty"`
@@ -173,7 +173,7 @@ func (r Resource) ShouldRun() bool {
 	case Provisioning, Activating, Fencing, Retiring:
 		return false
 	}
-	return r.IsActive() && !r.Stopped || r.Role == RoleStandby && r.Tier == Hot || r.Phase == Baseline
+	return !r.Stopped && (r.IsActive() || r.Role == RoleStandby && r.Tier == Hot || r.Phase == Baseline)
 }
 
 func (r Resource) host() string {

@@ -3,7 +3,7 @@ package forestall
 // Migrate moves a running VM to another node. The resource keeps its ID and address.
 const Migrate OperationKind = "migrate"
 
-// Operations that bring a VM into the state that libvirt.state asks for. Only the planner starts them.
+// Operations that stop and start a VM or an instance of a service; see GroupSpec.Stopped. Only the planner starts them.
 const (
 	StopVM  OperationKind = "stop"
 	StartVM OperationKind = "start"

@@ -893,6 +893,7 @@ type GroupSpec struct {
 	Hosts         *HostSelector          `protobuf:"bytes,340,opt,name=hosts,proto3" json:"hosts,omitempty"`
 	RoleChecks    *RoleChecksSpec        `protobuf:"bytes,360,opt,name=role_checks,json=roleChecks,proto3" json:"role_checks,omitempty"`
 	StartTimeout  *durationpb.Duration   `protobuf:"bytes,34,opt,name=start_timeout,json=startTimeout,proto3" json:"start_timeout,omitempty"` // how long a process or unit may take to become ready
+	State         string                 `protobuf:"bytes,35,opt,name=state,proto3" json:"state,omitempty"`                                   // of a service: running (the default) or stopped
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1121,6 +1122,13 @@ func (x *GroupSpec) GetStartTimeout() *durationpb.Duration {
 		return x.StartTimeout
 	}
 	return nil
+}
+
+func (x *GroupSpec) GetState() string {
+	if x != nil {
+		return x.State
+	}
+	return ""
 }
 
 // MonitoringSpec feeds data from other monitoring systems into the Failure Score.
@@ -2761,6 +2769,7 @@ type HTTPCheck struct {
 	Status        int32                  `protobuf:"varint,3,opt,name=status,proto3" json:"status,omitempty"`
 	Body          string                 `protobuf:"bytes,4,opt,name=body,proto3" json:"body,omitempty"`
 	Timeout       *durationpb.Duration   `protobuf:"bytes,5,opt,name=timeout,proto3" json:"timeout,omitempty"`
+	Statuses      string                 `protobuf:"bytes,6,opt,name=statuses,proto3" json:"statuses,omitempty"` // instead of status: codes and ranges, such as "200-399, 401"
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2828,6 +2837,13 @@ func (x *HTTPCheck) GetTimeout() *durationpb.Duration {
 		return x.Timeout
 	}
 	return nil
+}
+
+func (x *HTTPCheck) GetStatuses() string {
+	if x != nil {
+		return x.Statuses
+	}
+	return ""
 }
 
 type MetricsSpec struct {
@@ -4472,8 +4488,11 @@ type Group struct {
 	Revisions     *Revisions           `protobuf:"bytes,410,opt,name=revisions,proto3" json:"revisions,omitempty"`
 	Suspended     string               `protobuf:"bytes,411,opt,name=suspended,proto3" json:"suspended,omitempty"` // rollout that continues when the current operation has ended
 	Timing        *Timing              `protobuf:"bytes,420,opt,name=timing,proto3" json:"timing,omitempty"`
-	Tolerance     *durationpb.Duration `protobuf:"bytes,421,opt,name=tolerance,proto3" json:"tolerance,omitempty"` // policy.on_failure.grace, or its default
-	Lease         *durationpb.Duration `protobuf:"bytes,422,opt,name=lease,proto3" json:"lease,omitempty"`         // length of the writer's lease; unset for a group without one
+	Tolerance     *durationpb.Duration `protobuf:"bytes,421,opt,name=tolerance,proto3" json:"tolerance,omitempty"`  // policy.on_failure.grace, or its default
+	Lease         *durationpb.Duration `protobuf:"bytes,422,opt,name=lease,proto3" json:"lease,omitempty"`          // length of the writer's lease; unset for a group without one
+	Instances     int32                `protobuf:"varint,423,opt,name=instances,proto3" json:"instances,omitempty"` // as in GroupSummary; 0 for a group that is stopped or being deleted
+	Serving       int32                `protobuf:"varint,424,opt,name=serving,proto3" json:"serving,omitempty"`     // as in GroupSummary
+	Fault         string               `protobuf:"bytes,425,opt,name=fault,proto3" json:"fault,omitempty"`          // as in GroupSummary
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4751,6 +4770,27 @@ func (x *Group) GetLease() *durationpb.Duration {
 		return x.Lease
 	}
 	return nil
+}
+
+func (x *Group) GetInstances() int32 {
+	if x != nil {
+		return x.Instances
+	}
+	return 0
+}
+
+func (x *Group) GetServing() int32 {
+	if x != nil {
+		return x.Serving
+	}
+	return 0
+}
+
+func (x *Group) GetFault() string {
+	if x != nil {
+		return x.Fault
+	}
+	return ""
 }
 
 // Timing is the stored state that follows from a group's tolerance.
@@ -5233,7 +5273,7 @@ type Resource struct {
 	Misplaced     bool            `protobuf:"varint,341,opt,name=misplaced,proto3" json:"misplaced,omitempty"` // the spec's host selectors exclude its node
 	Lagging       bool            `protobuf:"varint,342,opt,name=lagging,proto3" json:"lagging,omitempty"`     // a standby whose lag exceeds policy.on_failure.max_lag
 	Diverged      bool            `protobuf:"varint,360,opt,name=diverged,proto3" json:"diverged,omitempty"`   // its data is from before a restore, so it cannot be promoted
-	Stopped       bool            `protobuf:"varint,390,opt,name=stopped,proto3" json:"stopped,omitempty"`     // a VM that was shut down because of libvirt.state
+	Stopped       bool            `protobuf:"varint,390,opt,name=stopped,proto3" json:"stopped,omitempty"`     // because of the state or libvirt.state in its spec
 	Revision      int32           `protobuf:"varint,410,opt,name=revision,proto3" json:"revision,omitempty"`   // process configuration that it runs
 	Code          string          `protobuf:"bytes,420,opt,name=code,proto3" json:"code,omitempty"`            // classifies the reason: own-limit, or empty
 	unknownFields protoimpl.UnknownFields
@@ -11946,7 +11986,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\n" +
 	"disk_bytes\x18\x04 \x01(\x01R\tdiskBytes\x12(\n" +
 	"\x10disk_total_bytes\x18\x05 \x01(\x01R\x0ediskTotalBytesB\x06\n" +
-	"\x04_cpu\"\xcf\t\n" +
+	"\x04_cpu\"\xe5\t\n" +
 	"\tGroupSpec\x12\x16\n" +
 	"\x06schema\x18\x01 \x01(\tR\x06schema\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x12\n" +
@@ -11980,7 +12020,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x05hosts\x18\xd4\x02 \x01(\v2\x1a.forestall.v1.HostSelectorR\x05hosts\x12>\n" +
 	"\vrole_checks\x18\xe8\x02 \x01(\v2\x1c.forestall.v1.RoleChecksSpecR\n" +
 	"roleChecks\x12>\n" +
-	"\rstart_timeout\x18\" \x01(\v2\x19.google.protobuf.DurationR\fstartTimeout\"\xc4\x01\n" +
+	"\rstart_timeout\x18\" \x01(\v2\x19.google.protobuf.DurationR\fstartTimeout\x12\x14\n" +
+	"\x05state\x18# \x01(\tR\x05state\"\xc4\x01\n" +
 	"\x0eMonitoringSpec\x12\x1e\n" +
 	"\n" +
 	"prometheus\x18\x01 \x01(\tR\n" +
@@ -12164,13 +12205,14 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x06memory\x18\x01 \x01(\x03R\x06memory\x12\x12\n" +
 	"\x04disk\x18\x02 \x01(\x03R\x04disk\x12\x1d\n" +
 	"\n" +
-	"open_files\x18\x03 \x01(\x05R\topenFiles\"\x98\x01\n" +
+	"open_files\x18\x03 \x01(\x05R\topenFiles\"\xb4\x01\n" +
 	"\tHTTPCheck\x12\x16\n" +
 	"\x06method\x18\x01 \x01(\tR\x06method\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x16\n" +
 	"\x06status\x18\x03 \x01(\x05R\x06status\x12\x12\n" +
 	"\x04body\x18\x04 \x01(\tR\x04body\x123\n" +
-	"\atimeout\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\atimeout\"\xa2\x01\n" +
+	"\atimeout\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\atimeout\x12\x1a\n" +
+	"\bstatuses\x18\x06 \x01(\tR\bstatuses\"\xa2\x01\n" +
 	"\vMetricsSpec\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1a\n" +
 	"\brequests\x18\x02 \x01(\tR\brequests\x12\x16\n" +
@@ -12325,7 +12367,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x06Window\x12\x12\n" +
 	"\x04days\x18\x01 \x03(\tR\x04days\x12\x14\n" +
 	"\x05start\x18\x02 \x01(\tR\x05start\x12\x10\n" +
-	"\x03end\x18\x03 \x01(\tR\x03end\"\x91\f\n" +
+	"\x03end\x18\x03 \x01(\tR\x03end\"\xe2\f\n" +
 	"\x05Group\x12+\n" +
 	"\x04spec\x18\x01 \x01(\v2\x17.forestall.v1.GroupSpecR\x04spec\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x1c\n" +
@@ -12367,7 +12409,10 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\tsuspended\x18\x9b\x03 \x01(\tR\tsuspended\x12-\n" +
 	"\x06timing\x18\xa4\x03 \x01(\v2\x14.forestall.v1.TimingR\x06timing\x128\n" +
 	"\ttolerance\x18\xa5\x03 \x01(\v2\x19.google.protobuf.DurationR\ttolerance\x120\n" +
-	"\x05lease\x18\xa6\x03 \x01(\v2\x19.google.protobuf.DurationR\x05lease\"\xd6\x01\n" +
+	"\x05lease\x18\xa6\x03 \x01(\v2\x19.google.protobuf.DurationR\x05lease\x12\x1d\n" +
+	"\tinstances\x18\xa7\x03 \x01(\x05R\tinstances\x12\x19\n" +
+	"\aserving\x18\xa8\x03 \x01(\x05R\aserving\x12\x15\n" +
+	"\x05fault\x18\xa9\x03 \x01(\tR\x05fault\"\xd6\x01\n" +
 	"\x06Timing\x12#\n" +
 	"\rlong_defaults\x18\x01 \x01(\bR\flongDefaults\x12#\n" +
 	"\rdefault_grace\x18\x02 \x01(\bR\fdefaultGrace\x12/\n" +

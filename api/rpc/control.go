@@ -209,7 +209,8 @@ func (v statusView) group(g forestall.Group) (*forestallpb.Group, error) {
 	live, resources := v.live, v.state.ResourcesOf(g.Spec.ID)
 	out.Resources, out.ConfigStatus = v.members(g)
 	out.Protection = convert.Protection(v.protection(g))
-	out.State = string(groupState(resources))
+	a := availabilityOf(g, resources)
+	out.State, out.Instances, out.Serving, out.Fault = string(groupState(resources)), a.instances, a.serving, a.fault
 	out.Tolerance, out.Lease = convert.Duration(forestall.Duration(g.Spec.Tolerance())), convert.Duration(forestall.Duration(v.lease(g)))
 	for _, r := range resources {
 		if score, ok := live.Score(r.ID); ok {

@@ -55,15 +55,12 @@ func work(ctx context.Context, t probes.Target) (probes.Answer, error) {
 }
 
 // Check sends one request to address (host:port). It returns a summary of the
-// response, or an error if the response does not match c. The defaults are GET, status
-// 200 and a timeout of 1 s. Check is safe for concurrent use.
+// response, or an error if the response does not match c. The defaults are GET, any 2xx
+// status and a timeout of 1 s. Check is safe for concurrent use.
 func Check(ctx context.Context, address string, c forestall.HTTPCheck) (string, error) {
 	_, summary, err := request(ctx, address, "", c, nil)
 	return summary, err
 }
-
-// success is the HTTPCheck.Status value that accepts any 2xx status.
-const success = 2
 
 // Ask sends a GET request to address, an http or https URL. It returns a summary of
 // the response, or an error if the status is not 2xx. It gives up after 10 s or when
@@ -85,7 +82,7 @@ func Ask(ctx context.Context, address string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	_, summary, err := request(ctx, t.Address, "", forestall.HTTPCheck{Path: u.RequestURI(), Status: success, Timeout: forestall.Duration(10 * time.Second)}, secure)
+	_, summary, err := request(ctx, t.Address, "", forestall.HTTPCheck{Path: u.RequestURI(), Timeout: forestall.Duration(10 * time.Second)}, secure)
 	withoutPath := strings.NewReplacer(http.MethodGet+" "+u.RequestURI(), http.MethodGet) // it may hold a secret
 	if err != nil && withoutPath.Replace(err.Error()) != err.Error() {                    // other errors keep their type
 		err = errors.New(withoutPath.Replace(err.Error()))
@@ -110,7 +107,7 @@ func request(ctx context.Context, address, host string, c forestall.HTTPCheck, s
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, probes.Failed(forestall.ProbeNoResponse, fmt.Errorf("no complete response within %v", timeout)))
 	defer cancel()
-	method, want, scheme := c.Method, strconv.Itoa(cmp.Or(c.Status, http.StatusOK)), "http://"
+	method, scheme := c.Method, "http://"
 	if method == "" {
 		method = http.MethodGet
 	}
@@ -140,15 +137,11 @@ func request(ctx context.Context, address, host string, c forestall.HTTPCheck, s
 	body, err := io.ReadAll(io.LimitReader(resp.Body, maxBody+1))
 	a := response{status: resp.StatusCode, header: resp.Header, body: body[:min(len(body), maxBody)], whole: len(body) <= maxBody}
 	took := time.Since(began).Round(100 * time.Microsecond)
-	got := strconv.Itoa(a.status)
-	if c.Status == success {
-		got, want = got[:1]+"xx", "2xx"
-	}
 	switch {
 	case err != nil:
 		return a, "", fmt.Errorf("%s %s: status %d, but reading the body failed: %w", method, c.Path, a.status, contextCause(ctx, err))
-	case got != want:
-		err := fmt.Errorf("%s %s: status %d instead of %s in %v: %s", method, c.Path, a.status, want, took, probes.Line(string(a.body)))
+	case !c.Accepts(a.status):
+		err := fmt.Errorf("%s %s: status %d instead of %s in %v: %s", method, c.Path, a.status, c.Expected(), took, probes.Line(string(a.body)))
 		switch a.status {
 		case http.StatusRequestTimeout, http.StatusTooManyRequests, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
 			err = probes.Busy(err)

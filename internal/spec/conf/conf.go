@@ -294,7 +294,12 @@ func (w *walker) object(n ast.Node, t reflect.Type, path string) any {
 			continue
 		}
 		w.lines[at] = line(kv)
-		if v := w.value(kv.Value, f, at); v != nil {
+		if list, ok := statusList(t, kv); ok {
+			if out["statuses"] != nil {
+				w.addError(kv, at, list, "use either status or statuses")
+			}
+			out["statuses"], w.lines[join(path, "statuses")] = list, line(kv)
+		} else if v := w.value(kv.Value, f, at); v != nil {
 			out[k] = v
 		}
 	}

@@ -62,6 +62,9 @@ func schemaFor(t reflect.Type, path string, annotations map[string]map[string]an
 		for k, f := range Fields(t) {
 			s := schemaFor(f, path+"."+k, annotations)
 			maps.Copy(s, annotations[path+"."+k])
+			if t == reflect.TypeFor[forestall.HTTPCheck]() && k == "status" { // see statusList
+				s["type"] = []string{"integer", "string", "array"}
+			}
 			props[k] = s
 		}
 		return map[string]any{"type": "object", "additionalProperties": false, "properties": props}

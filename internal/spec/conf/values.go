@@ -18,7 +18,7 @@ var (
 	keywordTypes = []reflect.Type{
 		reflect.TypeFor[forestall.Kind](), reflect.TypeFor[forestall.Tier](), reflect.TypeFor[forestall.Autonomy](), reflect.TypeFor[forestall.WriterPolicy](),
 	}
-	keywordKeys = regexp.MustCompile(`^(driver|log_level|provider\.type|probes\[\d+]\.(type|vantage)|monitoring\..*]\.type|` +
+	keywordKeys = regexp.MustCompile(`^(driver|state|log_level|provider\.type|probes\[\d+]\.(type|vantage)|monitoring\..*]\.type|` +
 		`listen\.(protocol|tls|backend_tls|balance|prefer)|` + driverKeywordKeys() +
 		`policy\.(prediction|on_control_loss|on_failure\.action|failback\.mode|.*\.days\[\d+]))$`)
 )
