@@ -191,19 +191,8 @@ func (r run) noTrafficNote() string {
 // the routers' error counts, which start when the destination joins the route, the report of
 // its agent, and the comparison with the source of a planned move.
 func (r run) destinationProblem() string {
-	var total, failed uint64
-	for n, st := range r.v.Routers {
-		if !r.v.Connected[n] {
-			continue // the last report of a disconnected router is stale
-		}
-		for _, e := range st.Endpoints {
-			if e.Resource == r.dst.ID {
-				total, failed = total+e.Total, failed+e.Failed
-			}
-		}
-	}
-	if limit := r.spec.Policy.Ramp.MaxErrors; failed >= 3 && float64(failed)*100 > limit*float64(total+failed) {
-		return fmt.Sprintf("%d of %d connections to %s failed (limit %g %%)", failed, total+failed, r.dst.ID, limit)
+	if why := r.connectionFailures(); why != "" {
+		return why
 	}
 	if s, ok := r.v.Seen[r.dst.ID]; ok && s.Running == "no" && s.At.After(r.op.StepSince) {
 		return fmt.Sprintf("%s is not running: %s", r.dst.ID, s.Why)
