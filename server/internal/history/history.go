@@ -105,12 +105,21 @@ func (s *Store) entry(m Meta, limit int) *entry {
 // Record adds a value. In a large cluster, the store stops accepting new series for
 // metrics that do not contribute to a score long before it is full.
 func (s *Store) Record(m Meta, now time.Time, value float64, contributes bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
 	limit := maxSeries / 4
 	if contributes {
 		limit = maxSeries * 3 / 4
 	}
+	s.record(m, now, value, limit)
+}
+
+// RecordTraffic adds a value from the routers. These leave room for the metrics that explain a score.
+func (s *Store) RecordTraffic(m Meta, now time.Time, value float64) {
+	s.record(m, now, value, maxSeries/2)
+}
+
+func (s *Store) record(m Meta, now time.Time, value float64, limit int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	e := s.entry(m, limit)
 	if e == nil {
 		return

@@ -10,7 +10,7 @@ import (
 func (rep *Replica) recordTraffic(now time.Time) {
 	for id, t := range rep.Evidence.TakeTraffic(now) {
 		record := func(signal, unit string, value float64) {
-			rep.History.Record(history.Meta{Group: string(t.Group), Resource: string(id), Signal: signal, Unit: unit}, now, value, true)
+			rep.History.RecordTraffic(history.Meta{Group: string(t.Group), Resource: string(id), Signal: signal, Unit: unit}, now, value)
 		}
 		record("router.requests", "per_second", t.Requests)
 		record("router.errors", "per_second", t.Errors)
