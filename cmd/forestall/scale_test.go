@@ -29,7 +29,7 @@ func TestScaleWaitsForInstances(t *testing.T) {
 			s.responses["GetGroupDocument"] = &pb.GetGroupDocumentResponse{}
 			s.responses["ParseGroupDocument"] = &pb.ParseGroupDocumentResponse{Spec: &pb.GroupSpec{Id: "web"}}
 			s.responses["ApplyGroup"] = &pb.ApplyGroupResponse{Group: s.group, Plan: &pb.Decision{Class: c.plan}}
-			s.responses["ListNodes"] = &pb.ListNodesResponse{}
+			s.group.Resources[0].State = "Degraded" // as under overload
 			s.run(t.Context(), "group scale web "+c.args).expect(t, c.code, c.stderr)
 		})
 	}
@@ -42,9 +42,12 @@ func TestScaleRefusesListedMembers(t *testing.T) {
 	}.run(t.Context(), "group scale web 1").expect(t, cli.ExitRefused, "lists its members")
 }
 
-func TestStopAsksOnlyAboutVirtualMachines(t *testing.T) {
+func TestStopAsksOnlyAboutGroupsThatItCanStop(t *testing.T) {
 	s := newService()
-	s.run(t.Context(), "group stop web").expect(t, cli.ExitRefused, "not a virtual machine")
-	s.group.Spec.Libvirt = &pb.LibvirtSpec{}
+	s.group.Spec = &pb.GroupSpec{Id: "web", Driver: "redis", Redis: &pb.RedisSpec{}}
+	s.run(t.Context(), "group stop web").expect(t, cli.ExitRefused, "cannot be stopped")
+	s.group.Spec = &pb.GroupSpec{Id: "web", Driver: "process", Process: &pb.ProcessSpec{}}
+	s.run(t.Context(), "group stop web").expect(t, cli.ExitUsage, "stop every instance of group web: add --yes")
+	s.group.Spec = &pb.GroupSpec{Id: "web", Driver: "libvirt", Libvirt: &pb.LibvirtSpec{}}
 	s.run(t.Context(), "group stop web").expect(t, cli.ExitUsage, "shut down the VM of group web: add --yes")
 }

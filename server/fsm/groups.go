@@ -47,6 +47,9 @@ func (t *tx) putGroup(c PutGroup) error {
 		g.Epoch, g.CreatedAt = t.cluster.EpochFloor, t.now
 		g.Route = forestall.Route{Group: spec.ID, Epoch: g.Epoch}
 	}
+	if err := t.changeState(&g, spec); err != nil {
+		return fmt.Errorf("group %s: %w", spec.ID, err)
+	}
 	spec = t.applyTiming(&g, spec, !known)
 	before := t.Units()[spec.ID]
 	dependenciesChanged := !slices.Equal(g.Spec.DependsOn, spec.DependsOn)

@@ -219,7 +219,7 @@ var requirements = map[forestall.OperationKind]*struct{ source, destination requ
 	forestall.Redirect:     {requirement{matches: anyResource}, requirement{matches: anyResource}},
 
 	forestall.RestoreBackup: {requirement{true, "a primary", steadyWriter}, requirement{}},
-	forestall.StopVM:        {requirement{true, "an active VM", steadyWriter}, requirement{}},
+	forestall.StopVM:        {requirement{true, "an active VM", stoppable}, requirement{}},
 	forestall.StartVM:       {requirement{true, "a stopped VM", func(r forestall.Resource) bool { return r.Stopped }}, requirement{}},
 }
 
@@ -510,9 +510,9 @@ func (t *tx) mayGrant(g forestall.Group, o forestall.Operation, p Proof) error {
 	}
 	// A rollback or restart grants the new epoch to the current writer, which therefore need not
 	// be fenced. The same applies when a move retries the new writer's activation.
-	holder := forestall.ResourceID("")
+	holder, inPlace := forestall.ResourceID(""), o.Kind == forestall.Restart || o.Kind == forestall.StartVM
 	switch d, _ := t.Resource(o.Destination); {
-	case o.State == forestall.Undoing || o.Kind == forestall.Restart:
+	case o.State == forestall.Undoing || inPlace:
 		holder = o.Source
 	case o.Kind == forestall.RestoreBackup && o.NoReturn:
 		holder = o.Source
@@ -527,7 +527,7 @@ func (t *tx) mayGrant(g forestall.Group, o forestall.Operation, p Proof) error {
 		holderActive = holderActive || r.ID == holder && r.IsActive()
 	}
 	switch {
-	case o.State == forestall.Undoing && holderActive, o.Kind == forestall.Restart && holderActive && p == "" && t.Has(EpochRetry):
+	case o.State == forestall.Undoing && holderActive, inPlace && holderActive && p == "" && t.Has(EpochRetry):
 		return nil
 	case holder != "" && holder == o.Destination && t.Has(EpochRetry): // the previous epoch was granted with proof
 		return nil
@@ -688,7 +688,7 @@ func (t *tx) end(g *forestall.Group, o forestall.Operation, c EndOperation) {
 	was := o.State
 	o.State, o.Error, o.Code, o.Outcome, o.EndedAt, o.Index = c.State, c.Error, c.Code, c.Outcome, t.now, t.index
 	t.noteAttempt(g, o, was)
-	t.recordPowerState(o)
+	t.recordPowerState(g, o)
 	t.putOperation(o)
 	t.vacate(g, o)
 	t.retireSurplus(*g, o)

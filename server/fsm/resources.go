@@ -100,16 +100,6 @@ func (t *tx) mayPlace(g forestall.Group, o forestall.Operation, r forestall.Reso
 	return t.checkGroupSpendLimit(g, r)
 }
 
-// MissingInstances returns how many more active instances spec s needs in its home
-// environment. Defaults must have been applied to s. It returns 0 while any active
-// instance is in another environment, because the group has then moved away.
-func MissingInstances(s forestall.GroupSpec, active []forestall.Resource) int {
-	if s.WriterPolicy == forestall.Single || slices.ContainsFunc(active, func(r forestall.Resource) bool { return r.Environment != s.Home }) {
-		return 0
-	}
-	return max(0, s.Instances-len(active))
-}
-
 // checkGroupSpendLimit checks the hourly cost of the group's standbys, including r.
 func (t *tx) checkGroupSpendLimit(g forestall.Group, r forestall.Resource) error {
 	limit := g.Spec.Policy.SpendLimit

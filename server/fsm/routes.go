@@ -91,8 +91,8 @@ func (t *tx) checkRoute(g forestall.Group, route forestall.Route, op forestall.O
 		}
 		total += e.Weight
 	}
-	if g.Deleting {
-		return nil // a group that is being deleted need not serve traffic
+	if g.Deleting || g.Spec.State == forestall.DesiredStopped {
+		return nil // a group that is being deleted or stopped need not serve traffic
 	}
 	if o, _ := t.Operation(op); len(route.Endpoints) > 0 && total == 0 && !mayQueueClients(g, op, o.Kind) {
 		return badField("endpoints", describeWeights(route), "give at least one endpoint a weight above 0")

@@ -157,7 +157,7 @@ var (
 	}}
 	guardInstances = guard{"instances", func(t *tx, m *pendingTransition) error {
 		want := max(1, m.group.Spec.WithDefaults().Instances)
-		if n := t.activeCount(m.before.Group); m.operation.Kind == forestall.PreProvision && n >= want {
+		if n := t.activeCount(m.before.Group); m.operation.Kind == forestall.PreProvision && n >= want && !t.Spreads(m.operation) {
 			return refusef("guard instances: %d of %d instances are already active", n, want)
 		}
 		return nil

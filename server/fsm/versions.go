@@ -141,6 +141,8 @@ const (
 	RequestRouting FeatureVersion = 7
 	// ProvenRollouts fails a rollout that has become a failover to an unproven release.
 	ProvenRollouts FeatureVersion = 7
+	// Spreading lets the planner move a service's instances off a crowded host.
+	Spreading FeatureVersion = 7
 	// LostCommits enables NoteLostCommits (docs/adr/0150).
 	LostCommits FeatureVersion = 7
 	// PowerRecords enables SetPower (docs/adr/0328).

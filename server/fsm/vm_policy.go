@@ -12,9 +12,6 @@ import (
 // StepReset is the only step of a restart that resets a hung guest.
 const StepReset = "reset"
 
-// EventResourceStopped reports that a VM was shut down because of libvirt.state.
-const EventResourceStopped = "resource.stopped"
-
 func antiAffinityTrait(name string) string { return "anti-affinity " + name }
 
 // AntiAffinity yields the groups whose libvirt.anti_affinity is name, and none for "".
@@ -29,27 +26,6 @@ func (s State) EvacuatedBy(o forestall.Operation) forestall.NodeID {
 		return ""
 	}
 	return o.SourceNode
-}
-
-// recordPowerState updates Resource.Stopped when o has ended. A VM that failed to start is no
-// longer stopped on purpose, so the failure policy takes over.
-func (t *tx) recordPowerState(o forestall.Operation) {
-	stopped := o.Kind == forestall.StopVM && o.State == forestall.Succeeded
-	starts := o.Kind == forestall.StartVM || o.Kind == forestall.Failover
-	r, ok := t.Resource(o.Source)
-	switch {
-	case ok && stopped:
-		r.Reason, r.Restarts = "libvirt.state is stopped", 0
-	case r.Stopped && starts && (o.State == forestall.Succeeded || o.State == forestall.FailedOperation):
-		r.Reason = "libvirt.state is running"
-	default:
-		return
-	}
-	r.Stopped, r.Health, r.HealthSince, r.PhaseSince, r.Index = stopped, forestall.Unknown, t.now, t.now, t.index
-	t.putResource(r)
-	if stopped {
-		t.emitResource(EventResourceStopped, info, r, "%s is shut down on %s", r.ID, r.Node)
-	}
 }
 
 // checkVMPolicy reports a stopped group that has no VM yet, and a cycle in the start order.

@@ -268,8 +268,14 @@ func (r run) byKind() Step {
 	case forestall.Restart:
 		return r.restart()
 	case forestall.StopVM:
+		if r.spec.Capabilities().Migration == nil {
+			return r.stopInstance()
+		}
 		return r.stopVM()
 	case forestall.StartVM:
+		if r.spec.Capabilities().Migration == nil {
+			return r.startInstance()
+		}
 		return r.startStopped()
 	case forestall.RollingRestart:
 		return r.rollingRestart()

@@ -17,6 +17,10 @@ func (r run) preProvision() Step {
 	placed := r.dst.ID != ""
 	verb := r.verb()
 	switch {
+	case r.spec.State == forestall.DesiredStopped && !r.op.NoReturn: // a start can take an hour
+		return r.abort("the group is stopped")
+	case r.op.Step == "place" && placed && !r.hasFixedMembers() && r.dst.State() == forestall.Standby && r.isMissingInstance(r.activeResources()):
+		return do(r.advance("activate", "the standby %s becomes an active instance", r.dst.ID))
 	case r.op.Step == "place" && placed:
 		return r.beginRejoin()
 	case r.op.Step == "place":
@@ -215,13 +219,13 @@ func (r run) activeResources() []forestall.Resource {
 }
 
 // isMissingInstance reports whether the destination should become an additional active
-// instance, because the home environment has too few. Standbys are never placed in the
-// environment that has all the traffic.
+// instance. A standby outside the home environment and the active ones stays a standby.
 func (r run) isMissingInstance(others []forestall.Resource) bool {
 	if r.hasFixedMembers() {
 		return r.listedActive()
 	}
-	return r.dst.Environment == r.spec.Home && len(others) > 0 && fsm.MissingInstances(r.spec, others) > 0
+	inUse := r.dst.Environment == r.spec.Home || slices.ContainsFunc(others, func(m forestall.Resource) bool { return m.Environment == r.dst.Environment })
+	return inUse && len(others) > 0 && fsm.MissingInstances(r.spec, others) > 0 || r.s.Spreads(r.op)
 }
 
 // routeNewInstance routes all traffic to a group's first instance, or a share to an additional

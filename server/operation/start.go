@@ -43,7 +43,7 @@ func reconfigureLimit(spec forestall.GroupSpec) time.Duration {
 // startTime returns how long a step may wait for an instance to start, in addition to its own limit.
 func startTime(spec forestall.GroupSpec, step string) time.Duration {
 	switch verb, _, _ := strings.Cut(step, "-"); verb {
-	case "activate", "restart":
+	case "activate", "restart", "start":
 		return spec.StartLimit()
 	case "rejoin", "drill", "undo": // their limits allow for the default
 		return spec.StartTimeout.D()

@@ -22,6 +22,8 @@ func (r run) undo() Step {
 		return r.relocate()
 	case r.op.Kind == forestall.RestoreBackup:
 		return r.discardRestore(undone)
+	case r.op.Kind == forestall.StopVM:
+		return r.undoStop(undone)
 	case r.op.Kind == forestall.Remedy:
 		return r.stopRemedy(undone)
 	case r.op.Kind == forestall.RollingRestart:
@@ -30,6 +32,8 @@ func (r run) undo() Step {
 		return r.undoRollout(undone)
 	case slices.Contains([]forestall.OperationKind{forestall.Switchover, forestall.Failback, forestall.Failover}, r.op.Kind):
 		return r.undoMove(undone)
+	case r.op.Kind == forestall.PreProvision && r.steps("provision") == 0 && r.dst.Phase == forestall.Activating:
+		return do(r.transition(r.dst.ID, fsm.TriggerRollBack, "%s", undone.Error), undone)
 	case r.isRejoin(), r.op.Kind == forestall.PreProvision && r.steps("provision") == 0: // the resource existed before the operation
 		return r.endRejoin(undone)
 	case (r.adopts() || r.adoptsReplica()) && r.dst.Claim == r.op.ID && r.dst.Phase != forestall.Quarantine:

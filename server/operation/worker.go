@@ -30,10 +30,7 @@ func StopInactiveWorkers(s fsm.State, g forestall.Group, seen map[forestall.Reso
 		return nil
 	}
 	op, _ := s.Operation(g.Operation)
-	limit := retireWithin
-	if p := g.Spec.Process; p != nil {
-		limit += p.StopGrace.D()
-	}
+	limit := stopLimit(g.Spec)
 	for _, m := range s.ResourcesOf(g.Spec.ID) {
 		inactive := m.Phase == forestall.Quarantine || m.Phase == forestall.Steady && m.Tier == forestall.Cold
 		if at := seen[m.ID]; !inactive || m.ID == op.Destination || at.Running != "yes" || now.Sub(at.At) > freshFor {

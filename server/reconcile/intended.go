@@ -13,6 +13,8 @@ import (
 // operation that was running during the stop to end first.
 const stopRememberedFor = time.Hour
 
+const stoppedBySpec = "the state in its spec"
+
 // intendedStop records that a resource was stopped on purpose. Such a stop neither verifies a
 // prediction nor counts as a missed failure.
 type intendedStop struct {
@@ -30,7 +32,7 @@ func stopCause(s fsm.State, r forestall.Resource, view scheduler.View) string {
 	case seen.StoppedByShutdown || !view.Nodes[r.Node].ShutdownSince.IsZero():
 		return "a shutdown of " + string(r.Node)
 	case r.Stopped:
-		return "libvirt.state"
+		return stoppedBySpec
 	case seen.Paused == forestall.PausedOnRequest:
 		return "a request to pause it"
 	case stoppedByOperation(r, op):

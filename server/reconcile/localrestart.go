@@ -11,7 +11,7 @@ import (
 // restartsWithoutServers reports whether r is an active instance that needs no lease, and that the
 // leader would restart without an operator. The agent checks the spec's maintenance windows.
 func restartsWithoutServers(g forestall.Group, r forestall.Resource, holds []forestall.Hold) bool {
-	if g.Spec.WriterPolicy != forestall.Multi || g.Deleting || !r.IsActive() || r.Phase != forestall.Steady || r.Stopped {
+	if g.Spec.WriterPolicy != forestall.Multi || g.Deleting || !r.IsActive() || r.Phase != forestall.Steady || r.Stopped || g.Spec.Stopped() {
 		return false
 	}
 	can, policy := g.Spec.Capabilities(), g.Spec.WithDefaults().Policy

@@ -106,7 +106,7 @@ func (l *Loop) breakGlassFor(op forestall.Operation, r forestall.ResourceID) *fo
 func (l *Loop) finished(op forestall.Operation) {
 	l.cfg.Listener.Ended(op)
 	if op.Kind == forestall.StopVM && op.State == forestall.Succeeded {
-		l.stopped[op.Source] = intendedStop{op.EndedAt, "libvirt.state"}
+		l.stopped[op.Source] = intendedStop{op.EndedAt, stoppedBySpec}
 	}
 	l.cfg.Log.Info("operation ended", "operation", op.ID, "group", op.Group, "reason", string(op.State)+" "+op.Error, "took", op.EndedAt.Sub(op.CreatedAt))
 	if dst, _ := l.cfg.State().Resource(op.Destination); op.NoReturn && dst.Role == forestall.RoleWriter && dst.Health == forestall.Unknown {
@@ -135,7 +135,6 @@ func (l *Loop) view(s fsm.State, group forestall.GroupID, tasks ...forestall.Tas
 	v.Routers, v.Connected = l.cfg.Seen.AllRouters(group, operation.Routers(s, g.Spec)), map[forestall.NodeID]bool{}
 	v.SourceFails, v.ShuttingDown = l.sourceFails(s, g), map[forestall.NodeID]time.Time{}
 	op, _ := s.Operation(g.Operation)
-	v.Unused = l.clock.Sub(l.cfg.Since) > unusedAfter && l.cfg.Seen.LastTraffic(group).Before(l.clock.Add(-unusedAfter))
 	if op.Node != "" {
 		v.Guest = l.cfg.Seen.Guest(op.Source, l.clock)
 		v.Contact[op.Node] = l.contact(op.Node)
@@ -144,6 +143,7 @@ func (l *Loop) view(s fsm.State, group forestall.GroupID, tasks ...forestall.Tas
 	for n := range v.Routers {
 		v.Connected[n] = l.reporting(n)
 	}
+	v.Unused = unused(v, l.cfg.Seen.LastTraffic(group), l.clock)
 	for _, r := range s.ResourcesOf(group) {
 		v.Connected[r.Node], v.ShuttingDown[r.Node] = l.reporting(r.Node), l.cfg.Seen.ShuttingDown(r.Node)
 		// Lease expiry proves nothing while the writer may still renew, as during a graceful stop.
@@ -162,6 +162,17 @@ func (l *Loop) view(s fsm.State, group forestall.GroupID, tasks ...forestall.Tas
 
 // unusedAfter is how long a group must have had no traffic for its move to skip the soak times.
 const unusedAfter = 15 * time.Second
+
+// unused reports whether a group is known to have no clients. A router that has had some, and is not
+// reporting, may still have them.
+func unused(v operation.View, lastTraffic, now time.Time) bool {
+	for n, st := range v.Routers {
+		if st.Asked > 0 && !v.Connected[n] {
+			return false
+		}
+	}
+	return min(now.Sub(v.Since), now.Sub(lastTraffic)) > unusedAfter
+}
 
 func (l *Loop) contact(id forestall.NodeID) operation.Contact {
 	n, _ := l.cfg.Seen.Node(id, l.clock)

@@ -28,9 +28,9 @@ func (w *endpointWatch) keep(diversions []*forestallpb.Diversion) {
 	}
 }
 
-// failed returns the endpoints whose connections the routers must close. These have failed, or
-// left their route more than drain_timeout ago, like the destination of a move that was rolled
-// back.
+// failed returns the endpoints whose connections the routers must close. These have failed, are stopped
+// instances of a service, or left their route more than drain_timeout ago, like the destination of a move
+// that was rolled back.
 func (w *endpointWatch) failed(s fsm.State, routers []forestall.RouterStatus, now time.Time) (out []string) {
 	before := w.unrouted
 	w.unrouted = nil
@@ -41,7 +41,7 @@ func (w *endpointWatch) failed(s fsm.State, routers []forestall.RouterStatus, no
 		}
 		for _, e := range st.Endpoints {
 			r, _ := s.Resource(e.Resource)
-			closes := r.Health == forestall.HealthFailed && w.shouldClose(s, g, r, now)
+			closes := r.Stopped && g.Spec.WriterPolicy == forestall.Multi || r.Health == forestall.HealthFailed && w.shouldClose(s, g, r, now)
 			if !slices.ContainsFunc(g.Route.Endpoints, func(in forestall.Endpoint) bool { return in.Resource == e.Resource }) {
 				since, known := before[e.Resource]
 				if !known {

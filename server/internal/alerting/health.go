@@ -66,7 +66,7 @@ func (in ruleInput) healthAlerts(g forestall.Group) (out []forestall.Alert) {
 			blind = append(blind, fmt.Sprintf("%s cannot be checked (%s)", r.ID, seen.Inconclusive))
 		}
 		served = served || seen.StandsIn
-		if r.IsActive() {
+		if awaitsStart := r.Stopped && in.beingRestored(g); r.IsActive() && !awaitsStart {
 			why, down := in.trouble(&r)
 			if served = served || !down; why != "" {
 				troubles = append(troubles, why)

@@ -67,7 +67,7 @@ func (in ruleInput) notAverted(d forestall.Decision) string {
 		return ""
 	}
 	g, ok := in.state.Group(d.Group)
-	if op, busy := in.state.Operation(g.Operation); !ok || g.Deleting || busy && !op.State.Final() && helps(op.Kind) {
+	if op, busy := in.state.Operation(g.Operation); !ok || g.Deleting || g.Spec.Stopped() || busy && !op.State.Final() && helps(op.Kind) {
 		return ""
 	}
 	policy := g.Spec.WithDefaults().Policy

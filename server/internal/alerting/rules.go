@@ -180,14 +180,15 @@ func (in ruleInput) missingStandbys(g forestall.Group) int {
 	floor := g.Spec.PermanentStandbys()
 	promotes := slices.ContainsFunc(g.Spec.Standbys, func(r forestall.StandbyRule) bool { return r.When.Always && !r.Options().NoPromotion })
 	// A new leader has no readiness reports yet.
-	if g.Deleting || in.now.Sub(in.view.Since) < evidence.TTL {
+	if g.Deleting || g.Spec.Stopped() || in.now.Sub(in.view.Since) < evidence.TTL {
 		return 0
 	}
 	for _, r := range in.state.ResourcesOf(g.Spec.ID) {
 		if promotes && r.Standby.NoPromotion {
 			continue
 		}
-		if seen := in.view.Seen[r.ID]; r.Role == forestall.RoleStandby && (seen.Ready || seen.Running == "yes" && in.state.Successor(r, seen.Flushing)) {
+		starts := r.Stopped && in.view.Nodes[r.Node].Connected || r.Health == forestall.Unknown && in.now.Sub(r.PhaseSince) < evidence.TTL
+		if seen := in.view.Seen[r.ID]; r.Role == forestall.RoleStandby && (seen.Ready || starts || seen.Running == "yes" && in.state.Successor(r, seen.Flushing)) {
 			return 0
 		}
 	}

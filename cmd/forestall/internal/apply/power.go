@@ -13,25 +13,27 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
+	"github.com/forestall/forestall/cmd/forestall/internal/format"
+	"github.com/forestall/forestall/cmd/forestall/internal/query"
 )
 
-// powerWait is how long a guest may take to boot or shut down.
+// powerWait is how long a group may take to start or stop.
 const powerWait = 5 * time.Minute
 
 // StopCommand returns the "forestall group stop" command.
 func StopCommand(env *cli.Env) *cobra.Command {
-	return powerCommand(env, "stop", "Shut down a virtual machine and keep it off", forestall.DesiredStopped)
+	return powerCommand(env, "stop", "Stop a service or a virtual machine, and keep its spec and data", forestall.DesiredStopped)
 }
 
 // StartCommand returns the "forestall group start" command.
 func StartCommand(env *cli.Env) *cobra.Command {
-	return powerCommand(env, "start", "Start a stopped virtual machine", forestall.DesiredRunning)
+	return powerCommand(env, "start", "Start a stopped service or virtual machine", forestall.DesiredRunning)
 }
 
 func powerCommand(env *cli.Env, verb, short, state string) *cobra.Command {
 	return &cobra.Command{
 		Use: verb + " GROUP", Short: short, Args: cobra.ExactArgs(1), Example: "  forestall group " + verb + " wiki",
-		Long: "Sets libvirt.state to " + state + " in the group spec, and waits for the VM. Applying a file replaces this setting.",
+		Long: "Sets state, or libvirt.state for a VM, to " + state + " in the group spec, and waits for the result. Applying a file replaces this setting.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if state == forestall.DesiredStopped {
 				if err := confirmStop(cmd.Context(), env, args[0]); err != nil {
@@ -48,39 +50,67 @@ func powerCommand(env *cli.Env, verb, short, state string) *cobra.Command {
 	}
 }
 
-// requireVM refuses a group that is not a virtual machine.
-func requireVM(spec *forestallpb.GroupSpec) error {
-	if spec.GetLibvirt() == nil {
-		return cli.WithHint(cli.Refusal("group "+spec.GetId()+" is not a virtual machine"), "use this command for a group with driver libvirt")
+// stateField returns the key that stops a group, or refuses a group that has none.
+func stateField(spec *forestallpb.GroupSpec) (string, error) {
+	field := capabilities(&forestallpb.Group{Spec: spec}).StateField()
+	if field == "" {
+		return "", cli.WithHint(cli.Refusal("group "+spec.GetId()+" has driver "+spec.GetDriver()+", which cannot be stopped and started"),
+			"to stop it yourself, first run forestall maintenance on group "+spec.GetId())
 	}
-	return nil
+	return field, nil
 }
 
 // confirmStop checks that a group can be stopped, and then asks for confirmation.
 func confirmStop(ctx context.Context, env *cli.Env, id string) error {
+	question := "stop every instance of group "
 	if err := env.Call(ctx, func(ctx context.Context, c *client.Client) error {
 		r, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: id})
 		if err != nil {
 			return err
 		}
-		return requireVM(r.GetGroup().GetSpec())
+		if r.GetGroup().GetSpec().GetLibvirt() != nil {
+			question = "shut down the VM of group "
+		}
+		_, err = stateField(r.GetGroup().GetSpec())
+		return err
 	}); err != nil {
 		return err
 	}
-	return env.Confirm("shut down the VM of group " + id)
+	return env.Confirm(question + id)
 }
 
-// setState changes libvirt.state.
 func setState(ctx context.Context, env *cli.Env, c *client.Client, id, state string) error {
-	r, err := editSpec(ctx, c, id, func(spec *forestallpb.GroupSpec) error {
-		if err := requireVM(spec); err != nil {
-			return err
+	var field string
+	r, err := editSpec(ctx, c, id, func(spec *forestallpb.GroupSpec) (err error) {
+		if spec.GetLibvirt() != nil {
+			spec.Libvirt.State = state
+		} else {
+			spec.State = format.If(state == forestall.DesiredStopped, state) // a started group equals its file again
 		}
-		spec.Libvirt.State = state
-		return nil
+		field, err = stateField(spec)
+		return err
 	})
 	if err != nil {
 		return err
 	}
-	return env.Show(r, func(w io.Writer) { fmt.Fprintf(w, "group %s: libvirt.state is now %s\n", id, state) })
+	return env.Show(r, func(w io.Writer) { fmt.Fprintf(w, "group %s: %s is now %s\n", id, field, state) })
+}
+
+// shouldBeStopped reports whether the spec of g asks for that.
+func shouldBeStopped(g *forestallpb.Group) bool {
+	return cmp.Or(g.GetSpec().GetState(), g.GetSpec().GetLibvirt().GetState()) == forestall.DesiredStopped
+}
+
+// stillRunning describes what a stop waits for, or returns "".
+func stillRunning(r *forestallpb.GetGroupResponse) string {
+	n := 0
+	for _, x := range r.GetGroup().GetResources() {
+		if state := forestall.State(x.GetState()); !x.GetStopped() && (query.IsActive(x) || state == forestall.Standby && x.GetTier() == string(forestall.Hot)) {
+			n++
+		}
+	}
+	if n == 0 && r.GetGroup().GetOperation() == "" && r.GetDecision().GetOperation() == "" {
+		return ""
+	}
+	return format.If(n > 0, format.Count(n, "instance")+" left to stop; ") + currentActivity(r)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 
 	"github.com/spf13/cobra"
@@ -15,6 +16,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/cmd/forestall/internal/operation"
 	"github.com/forestall/forestall/cmd/forestall/internal/query"
+	"github.com/forestall/forestall/cmd/forestall/internal/render"
 )
 
 // ScaleCommand returns the "forestall group scale" command.
@@ -29,7 +31,7 @@ func ScaleCommand(env *cli.Env) *cobra.Command {
 		id := args[0]
 		n, err := strconv.ParseInt(args[1], 10, 32)
 		if err != nil || n < 1 || n > forestall.MaxInstances {
-			return cli.Usagef("instances %q: use a number from 1 to %d", args[1], forestall.MaxInstances)
+			return cli.Usagef("instances %q: use a number from 1 to %d, or forestall group stop %s", args[1], forestall.MaxInstances, id)
 		}
 		return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			r, err := editSpec(ctx, c, id, func(spec *forestallpb.GroupSpec) error { return setInstances(spec, int32(n)) })
@@ -59,20 +61,28 @@ func setInstances(spec *forestallpb.GroupSpec, n int32) error {
 	return nil
 }
 
-// waitUntilScaled waits until the group is served. If plan removes surplus instances, it first waits
-// for the last of them, because the group appears ready between two removals.
+// waitUntilScaled waits until the declared number of instances is active, whatever their health. It waits
+// for the removal of surplus instances only if plan begins it.
 func waitUntilScaled(ctx context.Context, env *cli.Env, c *client.Client, id string, plan *forestallpb.Decision) error {
-	if plan.GetClass() == classScaleIn {
-		if err := operation.AwaitGroups(ctx, env, []string{id}, env.WaitLimit, "not scaled", func(ctx context.Context, id string) (string, error) {
-			r, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: id})
-			if err != nil {
-				return "", err
-			}
-			running, declared := query.Instances(r.GetGroup())
-			return format.If(running > declared, format.Count(running-declared, "instance")+" left to remove; "+currentActivity(r)), nil
-		}); err != nil {
-			return err
+	return operation.AwaitGroups(ctx, env, []string{id}, env.WaitLimit, "not scaled", func(ctx context.Context, id string) (string, error) {
+		r, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: id})
+		g := r.GetGroup()
+		if err != nil || shouldBeStopped(g) {
+			return "", err
 		}
-	}
-	return waitUntilServed(ctx, env, c, map[string]bool{id: true}, env.WaitLimit)
+		active := len(slices.DeleteFunc(slices.Clone(g.GetResources()), func(x *forestallpb.Resource) bool { return !query.IsActive(x) }))
+		switch declared := int(g.GetSpec().GetInstances()); {
+		case active < declared && g.GetSpec().GetPolicy().GetAutonomy() == string(forestall.Observe) && blockedByAutonomy(r.GetDecision()):
+			return "", cli.WithHint(cli.Refusal("group "+id+" has autonomy observe, so nothing is started"), "raise policy.autonomy")
+		case active < declared:
+			return fmt.Sprintf("%d of %d instances Active; %s", active, declared, currentActivity(r)), nil
+		case active > declared && plan.GetClass() == classScaleIn:
+			return format.Count(active-declared, "instance") + " left to remove; " + currentActivity(r), nil
+		case env.Output == "table":
+			fmt.Fprintf(env.Out, "group %s has %s\n", id, format.Count(active, "active instance"))
+			fmt.Fprint(env.Out, format.If(g.GetFault() != "", "warning: "+g.GetFault()+"\n"))
+			render.PendingChanges(env.Out, g.GetResources()...)
+		}
+		return "", nil
+	})
 }

@@ -40,15 +40,16 @@ func waitUntilServed(ctx context.Context, env *cli.Env, c *client.Client, change
 				}
 			}
 		}
-		if g := r.GetGroup(); g.GetSpec().GetLibvirt().GetState() == forestall.DesiredStopped {
-			stopped := g.GetState() == string(forestall.Stopped)
-			fmt.Fprint(env.Out, format.If(stopped && env.Output == "table", "group "+id+" is stopped\n"))
-			return format.If(!stopped, currentActivity(r)), nil
-		}
 		missing := unmetConditions(r, nodes)
+		if shouldBeStopped(r.GetGroup()) {
+			if missing = stillRunning(r); missing == "" || !blockedByAutonomy(r.GetDecision()) {
+				fmt.Fprint(env.Out, format.If(missing == "" && env.Output == "table", "group "+id+" is stopped\n"))
+				return missing, nil
+			}
+		}
 		watches := listedMembers(r.GetGroup()) > 0 && !blockedByAutonomy(r.GetDecision())
 		if missing != "" && !watches && r.GetGroup().GetSpec().GetPolicy().GetAutonomy() == string(forestall.Observe) {
-			return "", cli.WithHint(fmt.Errorf("group %s has autonomy observe, so nothing is started: %s: %w", id, missing, forestall.ErrRefused), "raise policy.autonomy, or omit --wait")
+			return "", cli.WithHint(fmt.Errorf("group %s has autonomy observe, so nothing is started or stopped: %s: %w", id, missing, forestall.ErrRefused), "raise policy.autonomy, or omit --wait")
 		}
 		if why := adoptionError(r); missing != "" && why != "" {
 			return "", cli.WithHint(cli.Refusal("group "+id+": adoption failed and the server was left unchanged: "+why), "fix the reported problem; adoption is retried automatically")
@@ -153,6 +154,8 @@ func unmetConditions(r *forestallpb.GetGroupResponse, nodes []string) string {
 	if active < want {
 		unmet = append(unmet, fmt.Sprintf("%d of %d instances Active", active, want))
 		unmet = append(append(unmet, others...), currentActivity(r))
+	} else if slices.ContainsFunc(g.GetResources(), startsAgain) {
+		unmet = append(unmet, currentActivity(r))
 	} else if n := unadopted(g); n > 0 {
 		unmet = append(unmet, fmt.Sprintf("%d of %d members not adopted yet", n, listedMembers(g)), currentActivity(r))
 	}
@@ -180,6 +183,8 @@ func unmetConditions(r *forestallpb.GetGroupResponse, nodes []string) string {
 	}
 	return strings.Join(slices.DeleteFunc(unmet, func(s string) bool { return s == "" }), "; ")
 }
+
+func startsAgain(x *forestallpb.Resource) bool { return x.GetStopped() && x.GetClaim() != "" }
 
 // currentActivity describes what the leader is doing for a group that is not ready yet.
 func currentActivity(r *forestallpb.GetGroupResponse) string {

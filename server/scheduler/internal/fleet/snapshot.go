@@ -113,6 +113,7 @@ type Totals struct {
 	inEnv        map[forestall.EnvironmentID]int // resources that this plan adds
 	onNode       map[forestall.NodeID]int        // the same, by node
 	starts       map[forestall.NodeID]int        // see NodeInfo.Starting
+	provisions   map[forestall.NodeID]bool       // see NodeInfo.Provisions
 	storms       map[forestall.EnvironmentID]bool
 	holds        []forestall.Hold
 	vms          vmTotals
@@ -126,7 +127,7 @@ func New(s fsm.State, v situation.View, now time.Time) *Totals {
 	c := &Totals{
 		State: s, View: v, Now: now.UTC().Round(0), vms: newVMTotals(),
 		budgets: situation.Budgets{PredictiveIn: map[forestall.EnvironmentID]int{}, DrillsIn: map[forestall.EnvironmentID]int{}},
-		inEnv:   map[forestall.EnvironmentID]int{}, onNode: map[forestall.NodeID]int{}, starts: map[forestall.NodeID]int{},
+		inEnv:   map[forestall.EnvironmentID]int{}, onNode: map[forestall.NodeID]int{}, starts: map[forestall.NodeID]int{}, provisions: map[forestall.NodeID]bool{},
 		storms: map[forestall.EnvironmentID]bool{}, Units: s.Units(), related: map[forestall.GroupID]*situation.RelatedGroup{}, environments: map[forestall.EnvironmentID]situation.EnvironmentInfo{},
 	}
 	c.budgets.Fleet = s.FleetSize()
@@ -150,6 +151,9 @@ func New(s fsm.State, v situation.View, now time.Time) *Totals {
 func (c *Totals) chargeBudgets(op forestall.Operation) {
 	if op.Kind == forestall.Failover && op.Relocates() {
 		c.starts[op.Node]++
+	}
+	if op.Kind == forestall.PreProvision {
+		c.provisions[op.Node] = true
 	}
 	if fsm.Arriving(op) {
 		c.onNode[op.Node]++
@@ -234,6 +238,7 @@ func (c *Totals) GroupSnapshot(g forestall.Group, more ...forestall.EnvironmentI
 		in.Status.Artifact, in.Status.Revision, in.Status.Pending = g.Spec.Process.Artifact, g.Revisions.Stable, policy.PendingVersion(c.State, g)
 		_, assumed := c.State.Assumed(g.Spec.ID)
 		in.Status.RollsOut = !assumed && c.State.Has(fsm.GroupRollouts) && g.Spec.RollsOutChanges()
+		in.Status.Spreads = in.Status.RollsOut && c.State.Has(fsm.Spreading)
 	}
 	in.Status.FreshStart, in.Status.Worker = fsm.FreshStart(g.Spec), g.Spec.IsWorker()
 	if g.Recovery != nil {
@@ -319,7 +324,7 @@ func (c *Totals) environment(e forestall.Environment) situation.EnvironmentInfo 
 	p.Nodes = slices.Grow(p.Nodes, len(nodes))
 	for _, n := range nodes {
 		seen := c.View.Nodes[n.Node]
-		p.Nodes = append(p.Nodes, situation.NodeInfo{ID: n.Node, Labels: n.Labels, Slots: n.Slots, Used: n.Used + c.onNode[n.Node], Alive: seen.Alive, Connected: seen.Connected, Late: seen.Late, Starting: c.starts[n.Node], Fence: seen.Fence, Risk: PlacementRisk(seen.Risk), DiskFree: seen.DiskFree, MemoryFree: c.memoryFree(n.Node, seen)})
+		p.Nodes = append(p.Nodes, situation.NodeInfo{ID: n.Node, Labels: n.Labels, Slots: n.Slots, Used: n.Used + c.onNode[n.Node], Alive: seen.Alive, Connected: seen.Connected, Late: seen.Late, Since: encodable(seen.Since), Provisions: c.provisions[n.Node], Starting: c.starts[n.Node], Fence: seen.Fence, Risk: PlacementRisk(seen.Risk), DiskFree: seen.DiskFree, MemoryFree: c.memoryFree(n.Node, seen)})
 		if site := &p.Nodes[len(p.Nodes)-1]; seen.Connected && !seen.ShutdownSince.IsZero() {
 			site.ShutdownSince, site.HandsOver = encodable(seen.ShutdownSince), true
 		}

@@ -65,7 +65,7 @@ func assessGroup(s fsm.State, v situation.View, g *forestall.Group, op *forestal
 			continue
 		}
 		a := newAssessment(r, &spec, v, holds, now)
-		// The faults of a VM that should be stopped, and of a quarantined worker, are ignored. Their health
+		// The faults of a group that should be stopped, and of a quarantined worker, are ignored. Their health
 		// still expires, because a healthy resource keeps its lost host from being fenced.
 		a.inMaintenance = a.inMaintenance || stopping || r.Phase == forestall.Quarantine && spec.IsWorker()
 		a.writerUnconfirmed = !writing
@@ -86,7 +86,7 @@ func justServing(r *forestall.Resource, v situation.View, now time.Time) bool {
 }
 
 // downOnPurpose reports whether r is being restarted, has moved to a node that has not reported yet,
-// or is a stopped VM. A stopped VM that should run is assessed only if its host may be lost.
+// or is stopped. A stopped resource that should run is assessed only if its host may be lost.
 func downOnPurpose(r *forestall.Resource, op *forestall.Operation, stopping bool, v situation.View) bool {
 	return r.ID == fsm.Restarting(*op) || r.ID == op.Source && op.Relocates() && op.NoReturn || r.Stopped && (stopping || !v.Seen[r.ID].Silent)
 }

@@ -23,7 +23,9 @@ func Quiet(s fsm.State, v situation.View, g forestall.Group, now time.Time) bool
 		is, runs := facts.ConditionOf(&r, false, &seen, now), r.IsActive() || r.Tier == forestall.Hot
 		switch {
 		case g.Spec.Stopped():
-			return r.Stopped && seen.Running != "yes"
+			if r.ShouldRun() || seen.Running == "yes" {
+				return false
+			}
 		case r.Health != forestall.Healthy, r.Phase != forestall.Steady, !is.Observed, is.Silent, showsFault(r, score, seen, threshold):
 			return false
 		case runs && (!is.Runs() || !is.Ready || !facts.Recent(score.At, now)):

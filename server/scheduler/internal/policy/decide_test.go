@@ -688,22 +688,26 @@ func TestMissingInstancesArePlacedInHomeEnvironment(t *testing.T) {
 	}
 }
 
-func TestScaleUpSkipsHoldDownUnlessScoreWasElevated(t *testing.T) {
-	in := fixture.Base()
-	fixture.LowerScore(&in)
-	in.Spec.Instances, in.Members = 2, in.Members[:1]
-	young := in.Members[0].Score
-	for _, c := range []struct {
-		recent []int
-		class  string
-	}{
-		{[]int{20, 20, 20, 20}, "steady"}, // too few scores
-		{[]int{20, 20, 20, 20, 20}, "place"},
-		{[]int{20, 20, 20, 20, 20, 900}, "steady"},
-	} {
-		if young.Recent = c.recent; Decide(in).Class != c.class {
-			t.Errorf("%v: %+v, want class %s", c.recent, Decide(in), c.class)
+func TestScaleOutIgnoresTheScoreAndHealthOfTheOthers(t *testing.T) {
+	for _, health := range []forestall.Health{forestall.Healthy, forestall.HealthDegraded, forestall.Unknown} {
+		in := fixture.Base() // with a high score
+		in.Spec.Instances, in.Members[0].Health = 2, health
+		if d := Decide(in); d.Class != "place" || d.Operation != forestall.PreProvision || d.Environment != "east" {
+			t.Errorf("%s: %s: %s", health, d.Class, d.Reason)
 		}
+	}
+}
+
+func TestRepairPrecedesScaleOut(t *testing.T) {
+	in := fixture.Situations[forestall.Restart]()
+	in.Spec.Instances, in.Status.FreshStart = 2, true
+	in.Places[0].Nodes = append(in.Places[0].Nodes, situation.NodeInfo{ID: "east-2", Slots: 4, Alive: true, Connected: true})
+	if d := Decide(in); d.Operation != forestall.Restart {
+		t.Errorf("%s: %s", d.Class, d.Reason)
+	}
+	in.Spec.Policy.Autonomy, in.Status.FreshStart = forestall.Recommend, false
+	if d := Decide(in); d.Operation != "" {
+		t.Errorf("the only data is on a failed instance: %s", d.Reason)
 	}
 }
 

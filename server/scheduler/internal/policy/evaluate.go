@@ -185,6 +185,8 @@ func describeProvision(k *situation.Group, p situation.Proposal, d forestall.Dec
 		return "provision a standby"
 	case k.Can.FixedMembers:
 		return "adopt " + cmp.Or(string(d.Destination), "a standby") + " on " + cmp.Or(string(d.Node), "its node")
+	case p.Destination != nil && k.MultiWriter() && p.Consented:
+		return "activate " + string(d.Destination)
 	case p.Destination != nil:
 		return fmt.Sprintf("rejoin %s as a standby of %s", d.Destination, d.Source)
 	case d.Node == "":

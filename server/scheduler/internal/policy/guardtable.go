@@ -19,7 +19,7 @@ const (
 	handingOver                // off a host that is shutting down, so staying is no alternative
 	repairing                  // away from a fault that clients already notice
 	relocating                 // the VM itself goes to another node
-	elective                   // the same, off a healthy host
+	elective                   // off a healthy host
 )
 
 type operationType struct {
@@ -77,7 +77,8 @@ var automaticGuards = map[operationType][]guards.Check{
 		guards.Operation, guards.UnitOrder, guards.CoolDown, guards.Retry, guards.Hold, guards.Window, guards.Storm, guards.BudgetDomain, guards.BudgetFleet, guards.WriterPolicy,
 		guards.DestinationReady, guards.DestinationCapacity, guards.DestinationHoldDown, guards.DestinationQuiet, guards.DestinationMinimum, guards.SyncStandbysRemain, guards.RecentlyDrilled,
 	},
-	{forestall.Migrate, elective}: {guards.Operation, vm.Movable, placed, vm.KeepsApart, vm.SaferNode, guards.CoolDown, guards.Retry, guards.Hold, guards.Window, guards.Storm, guards.BudgetDomain, guards.BudgetFleet},
+	{forestall.PreProvision, elective}: {guards.Operation, guards.Retry, guards.Hold, guards.Window, guards.Storm, placed},
+	{forestall.Migrate, elective}:      {guards.Operation, vm.Movable, placed, vm.KeepsApart, vm.SaferNode, guards.CoolDown, guards.Retry, guards.Hold, guards.Window, guards.Storm, guards.BudgetDomain, guards.BudgetFleet},
 
 	{forestall.Switchover, repairing}:     {guards.Operation, guards.Retry, guards.Hold, guards.WriterPolicy, guards.DestinationReady, guards.DestinationCapacity},
 	{forestall.Switchover, handingOver}:   {guards.Operation, guards.RetryHandOver, guards.Hold, guards.WriterPolicy, guards.DestinationReady, guards.DestinationCapacity},
@@ -90,7 +91,7 @@ var automaticGuards = map[operationType][]guards.Check{
 	{forestall.RollingRestart, routine}: {guards.Operation, guards.Freshness, guards.Retry, guards.Hold, guards.Storm},
 	{forestall.Drill, routine}:          {guards.Operation, guards.Retry, guards.Hold, guards.BudgetDrill, guards.AllHealthy, guards.DestinationReady, guards.DestinationCapacity, guards.DestinationHoldDown},
 	{forestall.StopVM, routine}:         {guards.Operation, guards.Retry, guards.Hold},
-	{forestall.StartVM, routine}:        {guards.Operation, guards.Retry, guards.Hold},
+	{forestall.StartVM, routine}:        {guards.Operation, guards.Only(wasCancelled, guards.Retry), guards.Hold}, // each resource is started once
 }
 
 // requestGuards lists the guards of manual operations. They omit those that only decide whether to act
@@ -124,7 +125,7 @@ func guardsFor(k *situation.Group, p situation.Proposal) []forestall.Guard {
 		return []forestall.Guard{guards.Operation(k, p)}
 	case k.In.Asked == nil:
 	case k.In.Spec.Stopped():
-		own, last = []guards.Check{vm.NotStopped}, nil
+		own, last = []guards.Check{notStopped}, nil
 	default:
 		if own, last = requestGuards[typeOf(p)], last[1:]; own == nil {
 			own = []guards.Check{guards.Operation, guards.Hold}
@@ -142,6 +143,8 @@ func guardsFor(k *situation.Group, p situation.Proposal) []forestall.Guard {
 }
 
 func failsOver(_ *situation.Group, p situation.Proposal) bool { return p.Kind == forestall.Failover }
+
+func wasCancelled(k *situation.Group, p situation.Proposal) bool { return k.Attempt(p.Kind).Refused }
 
 func resets(_ *situation.Group, p situation.Proposal) bool { return p.Reset }
 

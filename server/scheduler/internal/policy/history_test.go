@@ -1,7 +1,6 @@
 package policy
 
 import (
-	"strings"
 	"testing"
 
 	"github.com/forestall/forestall/api/forestall"
@@ -9,8 +8,7 @@ import (
 	"github.com/forestall/forestall/server/scheduler/internal/situation"
 )
 
-// Any idle resource in the home environment counts, whatever its origin.
-func TestIdleResourceCountsTowardMissingInstances(t *testing.T) {
+func TestIdleResourceDoesNotDelayAMissingInstance(t *testing.T) {
 	for name, change := range map[string]func(*situation.Member){
 		"standby": func(*situation.Member) {},
 		"provisioning": func(m *situation.Member) {
@@ -25,12 +23,8 @@ func TestIdleResourceCountsTowardMissingInstances(t *testing.T) {
 		m := fixture.StandbyMember("shop-3", "east")
 		change(&m)
 		in.Members = append(in.Members, m)
-		if d := Decide(in); d.Operation == forestall.PreProvision || !strings.Contains(d.Reason, "1 of 2 instances") && d.Operation == "" {
-			t.Errorf("%s: %s %s: %s", name, d.Class, d.Operation, d.Reason)
-		}
-		in.Spec.Instances = 3
 		if d := Decide(in); d.Class != "place" || d.Operation != forestall.PreProvision {
-			t.Errorf("%s, and two are missing: %s %s: %s", name, d.Class, d.Operation, d.Reason)
+			t.Errorf("%s: %s %s: %s", name, d.Class, d.Operation, d.Reason)
 		}
 	}
 }

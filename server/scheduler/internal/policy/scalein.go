@@ -46,13 +46,7 @@ func removeInstance(k *situation.Group) situation.Proposal {
 }
 
 // startsRollout reports whether the rollout of a changed spec can start now, without an approval.
-func startsRollout(k *situation.Group) bool {
-	if !specChanged(k) {
-		return false
-	}
-	d := Evaluate(k, ClassSpecChanged, rollOutSpec(k))
-	return d.Operation != "" && d.Autonomy == forestall.Auto
-}
+func startsRollout(k *situation.Group) bool { return specChanged(k) && starts(k, rollOutSpec(k)) }
 
 // rolloutNeedsPort reports whether the removal of one instance is all that a rollout waits for.
 func rolloutNeedsPort(k *situation.Group) bool {

@@ -225,11 +225,10 @@ func mayMovePredictively(k *situation.Group) bool {
 func drill(k *situation.Group) situation.Proposal {
 	last := "the group has never passed a drill"
 	if at := k.In.Status.DrilledAt; !at.IsZero() {
-		last = "the last passed drill was " + k.Age(at).String() + " ago"
+		last = "the last passed drill was " + k.Age(at).String() + " ago, more than half of drill_age " + k.Policy.DrillAge.Short()
 	}
 	return situation.Proposal{
-		Act: true, Kind: forestall.Drill, Destination: guards.BestStandby(k, forestall.Drill, nil),
-		Why: fmt.Sprintf("%s, more than half of drill_age %s", last, k.Policy.DrillAge.Short()),
+		Act: true, Kind: forestall.Drill, Destination: guards.BestStandby(k, forestall.Drill, nil), Why: last,
 	}
 }
 

@@ -91,6 +91,7 @@ const (
 var table = []rule{
 	// Deliberate stops and starts.
 	{vm.ClassStopped, vms, stops, vm.StoppedVM, vm.ApplyDesiredState, "Stops or starts the VM as `libvirt.state` asks."},
+	{vm.ClassStopped, services | listedUnits, yields, stoppedService, applyState, "Stops or starts a service as `state` asks. No later rule applies while it should be stopped."},
 	{"host-returned", managed, yields, hostReturned, resume, "Starts an instance again that was stopped for a shutdown of its host."},
 	{fsm.ClassShutdown, every, yields, hostShutsDown, leaveHost, "Moves an instance off a host that is shutting down."},
 	{classOperationRunning, every, stops, blockedByOperation, (*situation.Group).AwaitOperation, "Waits for the running operation, unless a repair may replace it."},
@@ -111,7 +112,7 @@ var table = []rule{
 	{"steady", vms, stops, vm.SingleVMWorks, vm.Evacuate, "Does nothing for a single VM that works."},
 
 	// The declared instances.
-	{"place", created, yields, needsInstance, placeFirst, "Starts a missing instance in the home environment."},
+	{"place", created, yields, needsInstance, addInstance, "Starts a missing instance, whatever the health of the others."},
 	{"unlisted", listed, yields, allMembersChanged, removeUnlisted, "Removes the old members after the spec has replaced all of them."},
 	{"adopt", listed, yields, adoptionDue, adoptMember, "Adopts a listed member, or makes it a standby again."},
 
@@ -129,7 +130,7 @@ var table = []rule{
 	{"go-along", every, yields, exists(departingGroup), moveWithUnit, "Moves first, or adds a standby, for a dependent group that is about to move."},
 	{"rejoin", created, yields, unlessMoveDue(exists(rejoinCandidate)), rejoin, "Makes a former primary or an unready standby replicate again."},
 	{"quarantine-in-the-way", every, yields, unlessMoveDue(exists(slotBlocker)), makeRoom, "Removes a quarantined instance whose slot or port is needed."},
-	{"scale-in", services, yields, hasSurplusInstance, removeInstance, "Removes an instance after `instances` was lowered."},
+	{"scale-in", services, yields, hasSurplusInstance, removeInstance, "Removes a surplus instance from the most crowded host."},
 	{ClassSpecChanged, services, yields, specChanged, rollOutSpec, "Rolls out a changed process configuration."},
 	{"free-port", services, yields, rolloutNeedsPort, removeInstance, "Removes one instance, so that this rollout gets a free port."},
 	{"floor", created, yields, unlessMoveDue(needsPermanentStandby), keepFloor, "Adds a missing permanent standby."},
@@ -154,6 +155,7 @@ var table = []rule{
 	{"retire", created, yields, exists(expiredQuarantine), retireSource, "Removes a resource that has been in quarantine for `policy.min_keep`."},
 	{"failback-prepare", created, yields, guards.LacksStandbyAtHome, provisionAtHome, "Adds a standby at home for a failback."},
 	{"failback", every, yields, guards.FailbackDue, guards.Failback, "Switches back to the home environment."},
+	{fsm.ClassSpread, services, yields, exists(lessCrowdedHost), spread, "Starts an instance on a host that has at least two fewer than another. `scale-in` follows."},
 	{"drill", every, yields, drillDue, drill, "Tests a standby at half of `policy.drill_age`."},
 	{"steady", every, stops, func(*situation.Group) bool { return true }, steady, "Does nothing."},
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/server/scheduler/internal/placement"
 	"github.com/forestall/forestall/server/scheduler/internal/policy"
 	"github.com/forestall/forestall/server/scheduler/internal/situation"
 )
@@ -35,6 +36,9 @@ func incomplete(k *situation.Group, reason string) forestall.Protection {
 	id := string(k.In.Spec.ID)
 	if k.Source == nil && k.In.Spec.Instances > 1 {
 		return unprotected("", reason, "wait for the instances to start")
+	}
+	if p, ok := onOneHost(k); ok {
+		return p
 	}
 	if unready := slices.Concat(k.Unready, k.FailedStandbys); len(unready) > 0 {
 		m := unready[0]
@@ -70,6 +74,18 @@ func incomplete(k *situation.Group, reason string) forestall.Protection {
 		remedy = d.Vetoed().Lifts
 	}
 	return unprotected(guard, reason, remedy)
+}
+
+// onOneHost returns the status of a group that needs no standby, because another host could run one of its instances.
+func onOneHost(k *situation.Group) (p forestall.Protection, ok bool) {
+	switch {
+	case k.In.Spec.Instances < 2, slices.ContainsFunc(k.Active, func(m *situation.Member) bool { return m.Node != k.Source.Node }):
+	case len(k.Active) < k.In.Spec.Instances:
+		return unprotected("", fmt.Sprintf("%d of %d instances are active", len(k.Active), k.In.Spec.Instances), "see forestall explain "+string(k.In.Spec.ID)), true
+	case k.In.Status.RollsOut && placement.LessCrowded(k, k.Source, situation.NodeInfo.CanHost) != nil:
+		return unprotected("", fmt.Sprintf("all %d instances run on %s", len(k.Active), k.Source.Node), "to spread them now, run forestall group restart "+string(k.In.Spec.ID)), true
+	}
+	return p, false
 }
 
 // provisioned returns a snapshot in which the group has a healthy active instance on

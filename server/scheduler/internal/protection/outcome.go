@@ -57,6 +57,7 @@ func takesOver(l loss, successor string, node forestall.NodeID) string {
 // instance, had just happened. The protection status and the loss plan both rest on it.
 func afterLoss(in situation.Snapshot, l loss) outcome {
 	k, missed := l.detect(in)
+	k.In.Spec.Instances = min(in.Spec.Instances, max(1, len(k.Active))) // an instance that is still missing protects nothing
 	v := policy.Choose(k)
 	o := outcomeOf(v, l)
 	o.missed = missed

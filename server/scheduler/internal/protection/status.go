@@ -91,7 +91,7 @@ const drillGrace = 15 * time.Minute
 // returns "" if none does.
 func (s Survey) DrillProblem(g forestall.Group) string {
 	k := situation.New(s.c.Snapshot(g))
-	if g.Deleting || k.Policy.Prediction == "off" || len(k.Standbys) == 0 || guards.RecentlyDrilled(k, situation.Proposal{Kind: forestall.Switchover, Predictive: true}).OK {
+	if g.Deleting || g.Spec.Stopped() || k.Policy.Prediction == "off" || len(k.Standbys) == 0 || guards.RecentlyDrilled(k, situation.Proposal{Kind: forestall.Switchover, Predictive: true}).OK {
 		return ""
 	}
 	var last forestall.Operation

@@ -20,7 +20,7 @@ func (k *Group) Autonomy(p Proposal) forestall.Autonomy {
 	if k.In.Asked != nil {
 		return forestall.Auto
 	}
-	if p.Kind == forestall.RollingRestart { // the planner uses it only to apply a spec
+	if p.Kind == forestall.RollingRestart || p.Kind == forestall.PreProvision && p.Elective { // these remove or replace working instances
 		p.Kind = forestall.Rollout
 	}
 	a := k.Policy.Autonomy

@@ -25,7 +25,7 @@ type Proposal struct {
 	Place       *Placement // placement of a new resource
 	Baseline    *Placement // placement of a rollout's baseline instance
 	Predictive  bool
-	Elective    bool              // a migration off a healthy host, such as a failback
+	Elective    bool              // it leaves a healthy host, like the failback of a VM
 	Reset       bool              // a restart that only resets a hung guest
 	Resume      bool              // a restart that only resumes a paused VM
 	HandOver    bool              // the source's host is shutting down

@@ -121,7 +121,7 @@ type Request struct {
 
 // Version identifies this planner. A stored decision can be re-run only by the version
 // that made it, so raise it with every change that can alter a decision or its text.
-const Version = "plan/22"
+const Version = "plan/23"
 
 // Snapshot is the planner's complete input for one group. It contains only integers,
 // strings, UTC times and the decimals of the spec as written, so its JSON encoding is
@@ -178,6 +178,8 @@ type Status struct {
 
 	// RollsOut is true if the planner may replace and remove working instances.
 	RollsOut bool `json:"rolls_out,omitempty"`
+	// Spreads is true if it may also move them to other hosts.
+	Spreads bool `json:"spreads,omitempty"`
 
 	Worker bool `json:"worker,omitempty"` // see forestall.GroupSpec.IsWorker
 
@@ -240,6 +242,9 @@ type NodeInfo struct {
 	Fence     string           `json:"fence,omitempty"`    // see NodeObservation
 
 	Labels forestall.Labels `json:"labels,omitempty"`
+
+	Since      time.Time `json:"since,omitzero"`       // the last change of Connected
+	Provisions bool      `json:"provisions,omitempty"` // a resource of any group is being provisioned on it
 
 	DiskFree      int64     `json:"disk_free,omitempty"`     // see NodeObservation
 	MemoryFree    int64     `json:"memory_free,omitempty"`   // see NodeObservation; less the VMs that are arriving

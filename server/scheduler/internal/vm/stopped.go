@@ -7,7 +7,7 @@ import (
 	"github.com/forestall/forestall/server/scheduler/internal/situation"
 )
 
-// ClassStopped is the class of a decision about a VM that is stopped on purpose, or is being
+// ClassStopped is the class of a decision about a group that is stopped on purpose, or is being
 // stopped or started.
 const ClassStopped = "stopped"
 
@@ -38,9 +38,4 @@ func ApplyDesiredState(k *situation.Group) situation.Proposal {
 		return situation.Proposal{Why: fmt.Sprintf("%s, but a paused guest cannot shut down; run virsh resume %s on %s, or virsh destroy to discard its memory", p.Why, m.VM.Domain, m.Node)}
 	}
 	return p
-}
-
-// NotStopped blocks the manual operations on a stopped VM.
-func NotStopped(k *situation.Group, _ situation.Proposal) forestall.Guard {
-	return situation.NewGuard("source", false, "libvirt.state is stopped", "a VM that should run", "run forestall group start "+string(k.In.Spec.ID))
 }

@@ -1,0 +1,57 @@
+package fsm
+
+import (
+	"slices"
+
+	"github.com/forestall/forestall/api/forestall"
+)
+
+// EventResourceStopped reports that a resource was stopped because its group's spec asks for that.
+const EventResourceStopped = "resource.stopped"
+
+// stoppable reports whether r is an active VM, or any resource of a service.
+func stoppable(r forestall.Resource) bool { return steadyWriter(r) || r.VM.Domain == "" }
+
+// recordPowerState updates Resource.Stopped when o has ended. A resource that failed to start is no
+// longer stopped on purpose, so the failure policy takes over.
+func (t *tx) recordPowerState(g *forestall.Group, o forestall.Operation) {
+	stopped := o.Kind == forestall.StopVM && o.State == forestall.Succeeded
+	starts := o.Kind == forestall.StartVM || o.Kind == forestall.Failover
+	r, ok := t.Resource(o.Source)
+	switch {
+	case ok && stopped:
+		r.Reason, r.Restarts = g.Spec.Capabilities().StateField()+" is stopped", 0
+	case r.Stopped && starts && (o.State == forestall.Succeeded || o.State == forestall.FailedOperation):
+		r.Reason = g.Spec.Capabilities().StateField() + " is running"
+	default:
+		return
+	}
+	r.Stopped, r.Health, r.HealthSince, r.PhaseSince, r.Index = stopped, forestall.Unknown, t.now, t.now, t.index
+	t.putResource(r)
+	if stopped {
+		t.emitResource(EventResourceStopped, info, r, "%s is shut down on %s", r.ID, r.Node)
+	}
+}
+
+// changeState prepares the service g for the state in its new spec. A stopped service is not probed, so a
+// move must end first. A start returns the weight that the stop has taken from every active instance,
+// including those that it has not reached.
+func (t *tx) changeState(g *forestall.Group, spec forestall.GroupSpec) error {
+	was, is := g.Spec.State == forestall.DesiredStopped, spec.State == forestall.DesiredStopped
+	op, _ := t.Operation(g.Operation)
+	switch {
+	case was == is:
+	case is && (g.Suspended != "" || slices.Contains(movesTraffic, op.Kind) && op.State != forestall.AwaitingApproval):
+		return t.busyError(*g, "stop")
+	case was && slices.ContainsFunc(g.Route.Endpoints, func(e forestall.Endpoint) bool { return e.Draining }):
+		g.Route.Endpoints = slices.Clone(g.Route.Endpoints)
+		for i, e := range g.Route.Endpoints {
+			if r, _ := t.Resource(e.Resource); r.IsActive() && e.Draining {
+				g.Route.Endpoints[i] = forestall.Endpoint{Resource: e.Resource, Address: e.Address, Weight: 100}
+			}
+		}
+		g.Route.Version++
+		t.emitRoute(g.Route, "")
+	}
+	return nil
+}
