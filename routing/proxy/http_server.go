@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"sync"
+	"sync/atomic"
 
 	"github.com/forestall/forestall/api/forestall"
 )
@@ -20,7 +21,7 @@ type httpServer struct {
 	over     <-chan struct{}
 }
 
-type prefaceKey struct{}
+type clientConnKey struct{}
 
 // maxStreams is high, because a gRPC channel does not open a second connection for further streams.
 const maxStreams = 4096
@@ -40,7 +41,7 @@ func newHTTPServer(ctx context.Context, pt *port, goAway <-chan struct{}) *httpS
 		ErrorLog:    slog.NewLogLogger(pt.p.cfg.Log.Handler(), slog.LevelDebug),
 		BaseContext: func(net.Listener) context.Context { return ctx },
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
-			return context.WithValue(ctx, prefaceKey{}, transport(c).(*httpClientConn).start)
+			return context.WithValue(ctx, clientConnKey{}, transport(c))
 		},
 	}
 	context.AfterFunc(ctx, func() { server.Close() })
@@ -73,7 +74,14 @@ func (pt *port) certificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error
 
 func (h *httpServer) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
 	ctx, sites := r.Context(), h.port.sites.Load()
-	start := ctx.Value(prefaceKey{}).(preface)
+	client := ctx.Value(clientConnKey{}).(*httpClientConn)
+	defer h.port.p.endRequest(client)
+	if !h.port.p.beginRequest(client) {
+		h.port.countRefusal("limit")
+		reject(rw, r, http.StatusServiceUnavailable, "the router has too many open connections and requests; try again later")
+		return
+	}
+	start := client.start
 	if start.encrypted && r.TLS == nil { // with HTTP/2, net/http goes by the scheme that the client names
 		r.TLS = new(tls.ConnectionState)
 	}
@@ -123,9 +131,10 @@ func (h *httpServer) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
 // httpClientConn is a client connection that signals when it is closed.
 type httpClientConn struct {
 	prefixed
-	start preface
-	once  sync.Once
-	gone  chan struct{}
+	start    preface
+	requests atomic.Int64 // in progress
+	once     sync.Once
+	gone     chan struct{}
 }
 
 func (v *httpClientConn) CloseWrite() error { closeWrite(v.Conn); return nil }

@@ -92,8 +92,8 @@ func (pt *port) accept(ctx context.Context) {
 			}
 			continue
 		}
-		if p.open.Add(1) > int64(p.cfg.MaxConns) {
-			p.open.Add(-1)
+		if !p.occupy() {
+			p.vacate()
 			pt.refuse(c, "limit")
 			continue
 		}
@@ -104,7 +104,7 @@ func (pt *port) accept(ctx context.Context) {
 		}
 		p.spawn(func() {
 			pt.serve(ctx, c, sites)
-			p.open.Add(-1)
+			p.vacate()
 			if relayed {
 				p.relaying.Add(-1)
 			}

@@ -48,8 +48,9 @@ type Config struct {
 	// Advise, if set, returns balancing hints for a route, such as scores and locality
 	// shares. It must not block.
 	Advise func(r forestall.Route) routing.Advice
-	// MaxConns limits the open and queued connections of all routes together. Further
-	// connections are refused and counted. The default is 16384.
+	// MaxConns limits the open and queued connections of all routes together. An HTTP/2
+	// connection counts once for each concurrent request. Further connections and requests
+	// are refused and counted. The default is 16384.
 	MaxConns int
 	// Authority, if set, reports whether an epoch of the group is still valid: no later
 	// epoch is known and its lease has not expired. It must return true for multi-writer
@@ -81,7 +82,7 @@ const suspectFor = time.Second
 type Proxy struct {
 	cfg      Config
 	clients  routing.Clients // may be nil
-	open     atomic.Int64    // client connections, including queued ones
+	open     atomic.Int64    // what counts towards MaxConns
 	refused  *prometheus.CounterVec
 	ended    *prometheus.CounterVec // PostgreSQL sessions
 	migrated *prometheus.CounterVec // PostgreSQL sessions
