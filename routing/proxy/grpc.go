@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"cmp"
 	"net/http"
 	"strconv"
 	"strings"
@@ -17,16 +18,29 @@ func isGRPC(h http.Header) bool {
 	return found && (rest == "" || rest[0] == '+' || rest[0] == ';')
 }
 
-// isServerError reports whether the value of grpc-status is missing, or one that corresponds to an HTTP
-// status of 500 or above.
-func isServerError(status string) bool {
-	code, err := strconv.ParseUint(status, 10, 32)
-	switch codes.Code(code) {
-	case codes.Unknown, codes.DeadlineExceeded, codes.Unimplemented, codes.Internal, codes.Unavailable, codes.DataLoss:
+// statusCode returns the status of a call that has ended. A missing status is UNKNOWN.
+func statusCode(res *http.Response) codes.Code {
+	code, err := strconv.ParseUint(cmp.Or(res.Trailer.Get(grpcStatus), res.Header.Get(grpcStatus)), 10, 32)
+	if err != nil {
+		return codes.Unknown
+	}
+	return codes.Code(code)
+}
+
+// isServerError reports whether code is a definite failure of the server, like an HTTP status of 500.
+func isServerError(code codes.Code) bool {
+	switch code {
+	case codes.Unknown, codes.Unimplemented, codes.Internal, codes.Unavailable, codes.DataLoss:
 		return true
 	default:
-		return err != nil
+		return false
 	}
+}
+
+// isTimeout reports whether the server ended a call for lack of time. A handler that is interrupted at the
+// deadline often wraps that in another error.
+func isTimeout(code codes.Code, atDeadline bool) bool {
+	return code == codes.DeadlineExceeded || atDeadline && (code == codes.Canceled || isServerError(code))
 }
 
 var timeoutUnits = map[byte]time.Duration{'H': time.Hour, 'M': time.Minute, 'S': time.Second, 'm': time.Millisecond, 'u': time.Microsecond, 'n': time.Nanosecond}

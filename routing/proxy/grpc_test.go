@@ -153,7 +153,7 @@ func TestOnlyServerErrorsCountAgainstAnEndpoint(t *testing.T) {
 	for counts(t, p, "a").Open > 0 {
 		<-time.After(time.Millisecond)
 	}
-	if got := counts(t, p, "a"); got.Total != 7 || got.Served != 3 || got.Errors != 4 || got.Failed != 0 || got.Latency.Quantile(0.5) == 0 {
+	if got := counts(t, p, "a"); got.Total != 7 || got.Served != 3 || got.Errors != 3 || got.Failed != 1 || got.Latency.Quantile(0.5) == 0 {
 		t.Errorf("%+v", got)
 	}
 }

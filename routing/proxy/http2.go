@@ -1,7 +1,6 @@
 package proxy
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -47,7 +46,7 @@ func (w *httpRoute) sendHTTP2(r *http.Request) (*http.Response, error) {
 		case err == nil:
 			return s.res, nil
 		case unprocessed(err) && refusals < maxRefusals && (body == nil || body.rewind()):
-			s.finish(balance.GivenUp)
+			s.finish()
 		default:
 			return nil, s.abort(err)
 		}
@@ -124,8 +123,12 @@ func (s *stream) Read(b []byte) (int, error) {
 	switch {
 	case err == nil || !s.grpc || s.ended:
 	case err == io.EOF:
-		s.meter.onOutcome(isServerError(cmp.Or(s.res.Trailer.Get(grpcStatus), s.res.Header.Get(grpcStatus))))
-		s.finish(balance.GivenUp)
+		if code := statusCode(s.res); isTimeout(code, s.pastDeadline()) {
+			s.onTimeout()
+		} else {
+			s.meter.onOutcome(isServerError(code))
+		}
+		s.finish()
 	default: // a reset would arrive as INTERNAL, after which clients do not try again
 		if s.res.Trailer = (http.Header{}); errors.Is(s.abort(err), errDeadline) {
 			setStatus(s.res.Trailer, codes.DeadlineExceeded, errDeadline.Error())
@@ -140,32 +143,50 @@ func (s *stream) Read(b []byte) (int, error) {
 // abort ends a request that has no complete response, and returns the error to report. A cancellation is no
 // failure of the endpoint, unless the client has waited in vain until its deadline.
 func (s *stream) abort(err error) error {
-	cause, late := context.Cause(s.req.Context()), pastDeadline(s.req.Header, time.Since(s.began))
+	cause, late := context.Cause(s.req.Context()), s.pastDeadline()
 	cancelled := cause != nil && !errors.Is(cause, errLate) || s.upload != nil && s.upload.broken()
-	how := balance.GivenUp
 	switch {
-	case late, cancelled && s.hasData:
-		s.meter.onOutcome(!s.hasData)
+	case late:
+		s.onTimeout()
+	case cancelled && s.hasData:
+		s.meter.onOutcome(false)
 	case cancelled:
 	case s.res != nil:
 		s.meter.onOutcome(true)
 	default:
-		how = balance.Failed
-		s.e.failed.Add(1)
+		s.onSilence()
 	}
-	if s.finish(how); late {
+	if s.finish(); late {
 		return errDeadline
 	}
 	return err
 }
 
-// finish releases the stream. how counts unless the balancer already has an outcome.
-func (s *stream) finish(how balance.Outcome) {
+func (s *stream) pastDeadline() bool { return pastDeadline(s.req.Header, time.Since(s.began)) }
+
+// onTimeout records a call that ran out of time. That is a normal end for one that has delivered messages.
+func (s *stream) onTimeout() {
+	if s.hasData {
+		s.meter.onOutcome(false)
+	} else {
+		s.onSilence()
+	}
+}
+
+// onSilence records a request without a response. Unlike a server error, that is no proof that the endpoint
+// has failed.
+func (s *stream) onSilence() {
+	s.e.failed.Add(1)
+	s.meter.settle(balance.Failed)
+}
+
+// finish releases the stream.
+func (s *stream) finish() {
 	if s.ended {
 		return
 	}
 	if s.ended = true; !callOf(s.req.Context()).beaten.Load() {
-		s.meter.settle(how)
+		s.meter.settle(balance.GivenUp)
 	}
 	if s.body != nil {
 		_ = s.body.Close() // the response is no longer needed
@@ -177,7 +198,7 @@ func (s *stream) finish(how balance.Outcome) {
 }
 
 func (s *stream) Close() error {
-	s.finish(balance.GivenUp)
+	s.finish()
 	return nil
 }
 
