@@ -45,12 +45,11 @@ func cookieAffinity(r *http.Request, name string) *affinity {
 			return a
 		}
 	}
-	return &affinity{inCookie: !mayWithholdCookie(r)}
+	return &affinity{inCookie: true}
 }
 
-// mayWithholdCookie reports whether r is a form from another site, as in a SAML sign-in. The browser
-// may then have a cookie that it does not send, and that must not be replaced.
-func mayWithholdCookie(r *http.Request) bool {
+// isCrossSiteForm reports whether r is a form from another site, as in a SAML sign-in.
+func isCrossSiteForm(r *http.Request) bool {
 	from, err := url.Parse(r.Header.Get("Origin"))
 	foreign := err == nil && from.String() != "" && !strings.EqualFold(from.Hostname(), (&url.URL{Host: r.Host}).Hostname())
 	return foreign && r.Method == http.MethodPost && strings.HasPrefix(r.Header.Get("Accept"), "text/html")
@@ -159,8 +158,11 @@ func (rt *route) setCookie(res *http.Response) error {
 	if a == nil || !a.inCookie {
 		return nil
 	}
+	secure := res.Request.Header.Get("X-Forwarded-Proto") == "https"
+	if !secure && a.key == 0 && isCrossSiteForm(res.Request) {
+		return nil // the browser may have withheld a SameSite=Lax cookie, which must not be replaced
+	}
 	if value := rt.nextCookie(a); value != "" {
-		secure := res.Request.Header.Get("X-Forwarded-Proto") == "https"
 		c := http.Cookie{Name: rt.cookieName(), Value: value, Path: "/", HttpOnly: true, Secure: secure, SameSite: http.SameSiteLaxMode}
 		if secure { // browsers accept this only over HTTPS
 			c.SameSite = http.SameSiteNoneMode

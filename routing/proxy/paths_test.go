@@ -104,4 +104,7 @@ func TestAffinityCookieSuitsTheClientsScheme(t *testing.T) {
 			t.Errorf("a form from %s: %v", origin, h)
 		}
 	}
+	if _, h, _ := sendLines(t, address, "POST / HTTP/1.1", "Host: shop", "Accept: text/html", "Origin: https://login", "X-Forwarded-Proto: https"); h.Get("Set-Cookie") == "" {
+		t.Errorf("a form from another site over HTTPS: %v", h)
+	}
 }
