@@ -49,7 +49,7 @@ func (s *Store) noteClients(node forestall.NodeID, st forestall.RouterStatus, at
 		}
 		before := last.Endpoints[i]
 		switch {
-		case e.Failed > before.Failed:
+		case e.Failed > before.Failed && e.Served <= before.Served: // Failed includes timeouts, such as those of long polls
 			r.clients.failedAt = at
 		case slices.Contains(r.failingFrom, node): // its open connections may hang
 		case e.Bytes > before.Bytes, e.Total > before.Total, e.Served > before.Served:
