@@ -74,7 +74,7 @@ func (rt *route) reuse(ctx context.Context, e *endpoint) *link {
 
 // startHTTP2 begins to use HTTP/2 on the new connection of l.
 func (rt *route) startHTTP2(ctx context.Context, l *link) error {
-	c, err := http2Transport(func(context.Context, string, string) (net.Conn, error) { return l.Conn, nil }).NewClientConn(ctx, "http", l.address)
+	c, err := http2Transport(func(context.Context, string, string) (net.Conn, error) { return newBatchConn(l.Conn), nil }).NewClientConn(ctx, "http", l.address)
 	if err != nil {
 		_ = l.Close()
 		return err

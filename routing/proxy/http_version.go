@@ -13,7 +13,8 @@ const http2Start = "PRI * HTTP/2.0"
 
 // startsHTTP2 reads from c until it knows whether the client uses unencrypted HTTP/2. What it reads stays unread.
 func startsHTTP2(ctx context.Context, c *prefixed) (bool, error) {
-	defer context.AfterFunc(ctx, func() { _ = c.Close() })()
+	socket := c.Conn // the caller may replace it
+	defer context.AfterFunc(ctx, func() { _ = socket.Close() })()
 	chunk := buffers{}.Get()
 	defer buffers{}.Put(chunk)
 	err := c.SetReadDeadline(time.Now().Add(headerTimeout))
@@ -51,6 +52,7 @@ func (pt *port) serveHTTP(ctx context.Context, c net.Conn, start preface, termin
 	case err != nil:
 		_ = c.Close()
 	case multiplexed:
+		v.Conn = newBatchConn(c)
 		pt.http2().serve(client, v.gone)
 	case relayOthers:
 		start.unread = v.unread
