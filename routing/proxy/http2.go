@@ -102,7 +102,7 @@ func (s *stream) send(r *http.Request) (err error) {
 	if s.res, err = s.shared.RoundTrip(s.req); err != nil {
 		return err
 	}
-	s.shared.share(func() bool { return s.e.active.Load() && s.rt.lifetime.Err() == nil })
+	s.shared.share(ctx, func() bool { return s.e.active.Load() && s.rt.lifetime.Err() == nil })
 	s.meter.onHeaders()
 	s.body, s.res.Body, s.grpc = s.res.Body, s, s.res.StatusCode == http.StatusOK && isGRPC(s.res.Header)
 	if len(s.res.Trailer) > 0 && r.ProtoMajor == 1 { // HTTP/1.1 has trailers only after a chunked body

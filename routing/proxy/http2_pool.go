@@ -39,6 +39,7 @@ type sharedConn struct {
 	open         int // requests
 	pooled, used bool
 	idle         *time.Timer // nil until it is pooled
+	unwatch      func() bool // stops waiting for the end of key.client; may be nil
 }
 
 func http2Transport(dial func(ctx context.Context, network, address string) (net.Conn, error)) *http.Transport {
@@ -85,7 +86,7 @@ func (rt *route) startHTTP2(ctx context.Context, l *link) error {
 
 // share offers c to other requests while wanted is true. It follows the first response, by which the
 // server's limit on streams is known.
-func (c *sharedConn) share(wanted func() bool) {
+func (c *sharedConn) share(ctx context.Context, wanted func() bool) {
 	p := c.pool
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -96,22 +97,43 @@ func (c *sharedConn) share(wanted func() bool) {
 		p.conns = map[poolKey][]*sharedConn{}
 	}
 	p.conns[c.key], c.pooled, c.idle = append(p.conns[c.key], c), true, time.AfterFunc(idleCheck, c.expire)
+	if c.key.proxyProtocol != "" { // no other client can use it
+		c.unwatch = context.AfterFunc(clientConnOf(ctx).lifetime, func() {
+			p.mu.Lock()
+			defer p.mu.Unlock()
+			p.remove(c)
+		})
+	}
 }
 
 func (c *sharedConn) expire() {
-	p := c.pool
-	p.mu.Lock()
-	defer p.mu.Unlock()
+	c.pool.mu.Lock()
+	defer c.pool.mu.Unlock()
 	if c.pooled && (c.used || c.open > 0) {
 		c.used = false
 		c.idle.Reset(idleCheck)
-	} else if c.pooled {
-		if p.conns[c.key] = slices.DeleteFunc(p.conns[c.key], func(other *sharedConn) bool { return other == c }); len(p.conns[c.key]) == 0 {
-			delete(p.conns, c.key)
-		}
-		c.pooled = false
-		c.closeIfDone()
+	} else {
+		c.pool.remove(c)
 	}
+}
+
+// remove closes c as soon as its requests have ended. The caller holds p.mu.
+func (p *pool) remove(c *sharedConn) {
+	if !c.pooled {
+		return
+	}
+	if p.conns[c.key] = slices.DeleteFunc(p.conns[c.key], func(other *sharedConn) bool { return other == c }); len(p.conns[c.key]) == 0 {
+		delete(p.conns, c.key)
+	}
+	c.unshare()
+}
+
+func (c *sharedConn) unshare() {
+	c.pooled = false
+	if c.idle.Stop(); c.unwatch != nil {
+		c.unwatch()
+	}
+	c.closeIfDone()
 }
 
 // release ends one request.
@@ -134,9 +156,7 @@ func (p *pool) retire() {
 	defer p.mu.Unlock()
 	for _, all := range p.conns {
 		for _, c := range all {
-			c.pooled = false
-			c.idle.Stop()
-			c.closeIfDone()
+			c.unshare()
 		}
 	}
 	p.conns = nil

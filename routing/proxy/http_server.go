@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
-	"sync"
 	"sync/atomic"
 
 	"github.com/forestall/forestall/api/forestall"
@@ -22,6 +21,10 @@ type httpServer struct {
 }
 
 type clientConnKey struct{}
+
+func clientConnOf(ctx context.Context) *httpClientConn {
+	return ctx.Value(clientConnKey{}).(*httpClientConn)
+}
 
 // maxStreams is high, because a gRPC channel does not open a second connection for further streams.
 const maxStreams = 4096
@@ -74,7 +77,7 @@ func (pt *port) certificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error
 
 func (h *httpServer) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
 	ctx, sites := r.Context(), h.port.sites.Load()
-	client := ctx.Value(clientConnKey{}).(*httpClientConn)
+	client := clientConnOf(ctx)
 	defer h.port.p.endRequest(client)
 	if !h.port.p.beginRequest(client) {
 		h.port.countRefusal("limit")
@@ -133,14 +136,14 @@ type httpClientConn struct {
 	prefixed
 	start    preface
 	requests atomic.Int64 // in progress
-	once     sync.Once
-	gone     chan struct{}
+	lifetime context.Context
+	end      context.CancelFunc
 }
 
 func (v *httpClientConn) CloseWrite() error { closeWrite(v.Conn); return nil }
 
 func (v *httpClientConn) Close() error {
-	v.once.Do(func() { close(v.gone) })
+	v.end()
 	return v.Conn.Close()
 }
 

@@ -40,7 +40,8 @@ func negotiatesHTTP2(ctx context.Context, c *tls.Conn) bool {
 // does not begin with HTTP/2 is relayed if relayOthers is set.
 func (pt *port) serveHTTP(ctx context.Context, c net.Conn, start preface, terminatesTLS, relayOthers bool) {
 	start.encrypted = terminatesTLS
-	v := &httpClientConn{prefixed: prefixed{c, start.unread}, start: start, gone: make(chan struct{})}
+	v := &httpClientConn{prefixed: prefixed{c, start.unread}, start: start}
+	v.lifetime, v.end = context.WithCancel(context.Background())
 	client, multiplexed, err := net.Conn(v), false, error(nil)
 	if terminatesTLS {
 		secure := terminate(v, pt.certificate, "h2", "http/1.1")
@@ -53,11 +54,11 @@ func (pt *port) serveHTTP(ctx context.Context, c net.Conn, start preface, termin
 		_ = c.Close()
 	case multiplexed:
 		v.Conn = newBatchConn(c)
-		pt.http2().serve(client, v.gone)
+		pt.http2().serve(client, v.lifetime.Done())
 	case relayOthers:
 		start.unread = v.unread
 		pt.relay(ctx, c, start)
 	default:
-		pt.http().serve(client, v.gone)
+		pt.http().serve(client, v.lifetime.Done())
 	}
 }

@@ -1,7 +1,9 @@
 package proxy
 
 import (
+	"bufio"
 	"context"
+	"io"
 	"maps"
 	"net"
 	"net/http"
@@ -9,7 +11,10 @@ import (
 	"testing/synctest"
 	"time"
 
+	"golang.org/x/net/http2"
+
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/net/proxyproto"
 	"github.com/forestall/forestall/internal/testkit/memnet"
 )
 
@@ -63,5 +68,32 @@ func TestConcurrentStreamsCountTowardsTheConnectionLimit(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestBackendConnectionWithAProxyHeaderEndsWithItsClient(t *testing.T) {
+	closed := make(chan struct{}, 2)
+	b := serve(t, "a", func(c *net.TCPConn) {
+		in := bufio.NewReader(c)
+		_, _ = proxyproto.Read(in) // after any error, the client gets another status
+		_, _ = in.Discard(len(http2.ClientPreface))
+		f := http2.NewFramer(c, in)
+		if _, err := awaitFrame[*http2.HeadersFrame](f); err == nil && f.WriteSettings() == nil {
+			const status404 = 0x80 | 13 // in HPACK's static table
+			_ = f.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: []byte{status404}, EndHeaders: true, EndStream: true})
+			_, _ = io.Copy(io.Discard, in)
+		}
+		closed <- struct{}{}
+	})
+	r := routeOf(1, time.Minute, end("a", b.address(), 100))
+	r.Listen.Protocol, r.Listen.ProxyProtocol = forestall.ProtocolHTTP2, "v2"
+	address := apply(t, run(t, Config{DialTimeout: time.Minute}), r)
+	if status, _, _ := sendLines(t, address, "GET / HTTP/1.1", "Host: shop", "Connection: close"); status != http.StatusNotFound {
+		t.Fatalf("status %d", status)
+	}
+	select {
+	case <-closed:
+	case <-time.After(idleCheck / 4):
+		t.Error("the backend connection is still open")
 	}
 }
