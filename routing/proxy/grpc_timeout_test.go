@@ -63,6 +63,7 @@ func TestTimeoutOfACallIsNoServerError(t *testing.T) {
 		"UNKNOWN at the deadline":           {slowCall{after: deadline, status: "2"}, outcome{failed: 1}},
 		"early UNKNOWN":                     {slowCall{status: "2"}, outcome{errors: 1}},
 		"OK at the deadline":                {slowCall{after: deadline, status: "0"}, outcome{served: 1}},
+		"stream that times out early":       {slowCall{headers: true, message: "x", status: "4"}, outcome{failed: 1}},
 		"stream that the client times out":  {slowCall{headers: true, message: "x", after: time.Hour}, outcome{served: 1}},
 		"stream that the backend times out": {slowCall{headers: true, message: "x", after: deadline, status: "4"}, outcome{served: 1}},
 	} {

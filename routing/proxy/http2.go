@@ -164,9 +164,9 @@ func (s *stream) abort(err error) error {
 
 func (s *stream) pastDeadline() bool { return pastDeadline(s.req.Header, time.Since(s.began)) }
 
-// onTimeout records a call that ran out of time. That is a normal end for one that has delivered messages.
+// onTimeout records a call that ran out of time. The client's deadline is a normal end for one that has delivered messages.
 func (s *stream) onTimeout() {
-	if s.hasData {
+	if s.hasData && s.pastDeadline() {
 		s.meter.onOutcome(false)
 	} else {
 		s.onSilence()
