@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -46,6 +47,7 @@ func requests(ctx context.Context, b *bench, args []string) error {
 	turns := b.Int("turns", 5, "number of runs per proxy")
 	lasts := b.Duration("lasts", 2*time.Second, "duration of each run")
 	protocol := b.String("protocol", "http2", "http or http2")
+	settings := b.String("agent", "", "comma-separated settings of the router's agent, such as 'gc_percent: 400,memory_limit: 256MiB'")
 	if err := b.parse(args); err != nil {
 		return err
 	}
@@ -54,7 +56,8 @@ func requests(ctx context.Context, b *bench, args []string) error {
 		return err
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
-	return b.with(ctx, localcluster.Config{Dir: dir, Agents: map[string]string{"e1": "east", "e2": "east", "w1": "west"}}, func(c *localcluster.Cluster) error {
+	more := map[string]string{"e1": strings.ReplaceAll(*settings, ",", "\n") + "\n"}
+	return b.with(ctx, localcluster.Config{Dir: dir, More: more, Agents: map[string]string{"e1": "east", "e2": "east", "w1": "west"}}, func(c *localcluster.Cluster) error {
 		at, err := local.Ports(2)
 		if err != nil {
 			return err
@@ -69,6 +72,12 @@ func requests(ctx context.Context, b *bench, args []string) error {
 			return err
 		}
 		defer proxy.Stop(time.Second)
+		if err := local.Until(ctx, 30*time.Second, "HAProxy to serve", func(ctx context.Context) (bool, error) {
+			n, err := requestFor(ctx, at[1], multiplexed, 10*time.Millisecond)
+			return n > 0, err
+		}); err != nil {
+			return err
+		}
 		rates, results := map[string][]float64{}, figures{"protocol": *protocol}
 		for range *turns {
 			for _, w := range []*proxyPath{{name: "router", address: at[0], pid: c.Agents["e1"].PID()}, {name: "HAProxy", address: at[1], pid: proxy.PID()}} {
