@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/internal/contain"
 	"github.com/forestall/forestall/drivers/owned"
@@ -42,7 +43,12 @@ func (d *Driver) checkStopped(ctx context.Context, ref drivers.Ref, r record) er
 
 // stop stops the resource's processes, and returns nil once its server has exited.
 func (d *Driver) stop(ctx context.Context, ref drivers.Ref, r record) error {
-	return d.servers.Stop(ctx, d.instance(ref, r), func() error { return d.target(ref).stop(ctx, grace(ctx, ref)) })
+	return d.servers.Stop(ctx, d.instance(ref, r), func() error {
+		if ref.How == forestall.FenceImmediate && !r.alive() { // a failover does not wait for the remains of a crash
+			return d.target(ref).stop(ctx, 0)
+		}
+		return d.target(ref).stop(ctx, grace(ctx, ref))
+	})
 }
 
 // Prepare implements drivers.Preparer. It rejects a switchover whose fence could not be confirmed.

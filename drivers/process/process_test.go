@@ -56,6 +56,9 @@ func workload(address, data string) {
 	}
 	fmt.Fprintf(f, "%d\n", os.Getpid())
 	f.Close()
+	if os.Getenv("GRACEFUL") != "" {
+		finishOnSIGTERM(data)
+	}
 	if os.Getenv("STUBBORN") != "" {
 		signal.Ignore(syscall.SIGTERM)
 	}

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/drivers/internal/graceful"
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/host/procset"
 )
@@ -48,17 +49,15 @@ func groupDir(root string, id forestall.ResourceID) string {
 }
 
 // stop stops all processes of the resource. It revokes the start token, sends SIGTERM to the
-// main process, waits for up to grace, and then sends SIGKILL to every process. It returns nil
+// program, waits for up to grace, and then sends SIGKILL to every process. It returns nil
 // only after two consecutive scans have found none.
 func (t target) stop(ctx context.Context, grace time.Duration) error {
 	r, err := t.revokeStartToken(ctx)
 	if err != nil {
 		return err
 	}
-	if grace > 0 && r.alive() {
-		t.thaw(r)
-		send(r.mainProcess(), unix.SIGTERM)
-		t.await(ctx, r, grace)
+	if grace > 0 {
+		t.terminate(ctx, r, grace)
 	}
 	empty := 0
 	for wait := time.Millisecond; ; wait = min(2*wait, 50*time.Millisecond) {
@@ -102,11 +101,22 @@ func (t target) revokeStartToken(ctx context.Context) (record, error) {
 	return r, err
 }
 
-// await waits for up to grace until all processes have exited.
-func (t target) await(ctx context.Context, r record, grace time.Duration) {
+// terminate sends SIGTERM to the program, and waits for up to grace until all processes have
+// exited. If the main process had already exited, it waits only for those that get the signal.
+func (t target) terminate(ctx context.Context, r record, grace time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, grace)
 	defer cancel()
-	for {
+	all, err := r.members(t.dir, t.cgroup)
+	if err == nil && len(all) == 0 {
+		return
+	}
+	t.thaw(r)
+	tree, running := graceful.Observe(r.PID, all, r.Port), r.alive()
+	if running {
+		send(r.mainProcess(), unix.SIGTERM)
+	}
+	tree.Relay(ctx)
+	for running {
 		left, err := r.members(t.dir, t.cgroup)
 		if err != nil || len(left) == 0 || left[0].Ended(ctx) != nil {
 			return
