@@ -199,18 +199,23 @@ func kill(ctx context.Context, cgroup string) error {
 
 // stop stops a unit, which also cancels a pending automatic restart, and waits until it
 // is down. Its processes are killed after grace, and also if they outlive the unit, as
-// KillMode=process allows.
+// KillMode=process allows. A program whose wrapper did not forward SIGTERM gets it first.
 func (m *manager) stop(ctx context.Context, name string, grace time.Duration) error {
 	conn, err := m.connect(ctx)
 	if err != nil {
 		return err
 	}
+	var relay func(context.Context)
 	for deadline, cgroup := time.Now().Add(grace), ""; ; {
 		u, err := m.status(ctx, name)
 		if err != nil {
 			return err
 		}
+		if relay == nil {
+			relay = u.prepareRelay(grace)
+		}
 		if cgroup = cmp.Or(u.text("ControlGroup"), cgroup); u.stopped() {
+			relay(ctx)
 			return kill(ctx, cgroup)
 		}
 		if _, err = conn.StopUnitContext(ctx, name, stopMode(ctx, conn), nil); err != nil && u.text("FreezerState") == "frozen" {
