@@ -276,6 +276,9 @@ func Delegate(dir string) error {
 // makeGroup creates the resource's cgroup. If the memory controller is delegated, it sets the
 // memory limit there and returns bound = true, so no rlimit is needed.
 func makeGroup(dir string, memory forestall.Bytes) (g *os.File, bound bool, err error) {
+	// A previous start may have enabled controllers for child cgroups, as Podman does. The kernel
+	// then rejects new processes.
+	removeGroup(dir)
 	if err := os.Mkdir(dir, 0o755); err != nil && !errors.Is(err, os.ErrExist) {
 		return nil, false, err
 	}

@@ -114,7 +114,7 @@ func groups(dir string) (out []string) {
 }
 
 // removeGroup removes an empty cgroup. It ignores errors: a leftover cgroup is harmless, and
-// the next start reuses it.
+// the next start tries again.
 func removeGroup(dir string) {
 	if dir == "" {
 		return

@@ -108,3 +108,21 @@ func TestScriptFinishesItsCurrentJob(t *testing.T) {
 		})
 	}
 }
+
+// Podman's --cgroups=split leaves child cgroups and enables controllers for them. The kernel starts
+// no process in such a cgroup.
+func TestRestartGetsAFreshCgroup(t *testing.T) {
+	d, ref := driver(), refIn(t.TempDir(), "split")
+	d.cfg.Cgroup = cgroups(t)
+	t.Cleanup(func() { cleanup(t, d, ref) })
+	child := filepath.Join(d.group(ref.Resource), "runtime")
+	if err := os.MkdirAll(child, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := d.Activate(t.Context(), ref); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := os.Stat(child); err == nil {
+		t.Error("the cgroup of the previous start was reused")
+	}
+}
