@@ -6,17 +6,18 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
 )
 
-// cgroup reads the control group (version 1 or 2) of a process set. Missing files are skipped.
+// cgroup reads the control groups (version 1 or 2) of a process set. Missing files are skipped.
 // If the processes move to another cgroup, its files are opened instead.
 type cgroup struct {
 	root  string // where hierarchies are mounted
-	names string // content of /proc/PID/cgroup
+	names string // distinct lines of the processes' /proc/PID/cgroup
 	at    time.Time
 
 	// A limit on any ancestor applies too, so each controller has one entry for
@@ -45,27 +46,43 @@ func (g *cgroup) close() {
 	*g = cgroup{root: g.root}
 }
 
-// refresh opens the cgroup files of the process whose /proc directory is proc, if its cgroup
-// has changed.
-func (g *cgroup) refresh(now time.Time, proc string) {
+// refresh opens the cgroup files of the processes, if their cgroups have changed. A container is
+// in another cgroup than the command that started it.
+func (g *cgroup) refresh(now time.Time, proc string, pids []int) {
 	if now.Sub(g.at) < limitsEvery {
 		return
 	}
 	g.at = now
-	b, err := os.ReadFile(filepath.Join(proc, "cgroup"))
-	if err != nil || string(b) == g.names {
+	names := cgroupsOf(proc, pids)
+	if names == "" || names == g.names {
 		return
 	}
 	most, used, slab := g.maxQuota, g.used, g.slab
 	g.close()
-	g.at, g.names, g.maxQuota, g.used, g.slab = now, string(b), most, used, slab
+	g.at, g.names, g.maxQuota, g.used, g.slab = now, names, most, used, slab
 	g.memory = append(g.open("", "memory.max", "memory.current", "memory.stat"),
 		g.open("memory", "memory.limit_in_bytes", "memory.usage_in_bytes", "memory.stat")...)
 	g.tasks = append(g.open("", "pids.max", "pids.current", ""), g.open("pids", "pids.max", "pids.current", "")...)
 	g.quota = append(g.open("", "cpu.max", "", ""), g.open("cpu", "cpu.cfs_quota_us", "", "cpu.cfs_period_us")...)
 }
 
-// open opens the named files of the group and its ancestors. The hierarchy is a
+// maxCgroupLines bounds the open files for a program that gives each process its own cgroup.
+const maxCgroupLines = 48
+
+func cgroupsOf(proc string, pids []int) string {
+	var lines []string
+	for _, pid := range pids {
+		b, _ := os.ReadFile(filepath.Join(proc, strconv.Itoa(pid), "cgroup")) // empty if the process has exited
+		for text := range strings.Lines(string(b)) {
+			if len(lines) < maxCgroupLines && !slices.Contains(lines, text) {
+				lines = append(lines, text)
+			}
+		}
+	}
+	return strings.Join(lines, "")
+}
+
+// open opens the named files of the groups and their ancestors. The hierarchy is a
 // version 1 controller, or empty for version 2.
 func (g *cgroup) open(hierarchy, limit, usage, extra string) (levels []controller) {
 	for text := range strings.Lines(g.names) {

@@ -36,11 +36,11 @@ func TestCgroupReportsTheTightestLimit(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			proc, g := t.TempDir(), cgroup{root: t.TempDir(), slab: 300}
 			defer g.close()
-			write(t, c.cgroup+"\n", proc, "cgroup")
+			write(t, c.cgroup+"\n", proc, "1/cgroup")
 			for file, text := range c.files {
 				write(t, text+"\n", g.root, file)
 			}
-			g.refresh(noon, proc)
+			g.refresh(noon, proc, []int{1})
 			var s sink
 			got := map[string]Sample{"cpus": {Limit: g.sample(0, make([]byte, 4096), &s)}}
 			for _, x := range s.samples {

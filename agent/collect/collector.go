@@ -278,7 +278,7 @@ func (c *Collector) sampleProcesses(now time.Time, t *Target, r *resource, s *si
 	if cgroup := s.find("memory.cgroup"); cgroup != nil {
 		memory = min(memory, cgroup.Limit)
 	}
-	r.runtimes.sample(now, t.PIDs, memory, c.buf, s)
+	r.runtimes.sample(now, r.processes.program, memory, c.buf, s)
 }
 
 // resource returns the sampling state of t, updated to t's current settings.

@@ -198,8 +198,8 @@ func (f *faults) describe(list *coverage) {
 	note(FaultNICErrors, interfaces, "no physical interface was found")
 }
 
-// sampleCgroup adds the OOM kills at a limit that applies to a process. cgroups is the content of
-// its /proc/PID/cgroup.
+// sampleCgroup adds the OOM kills at a limit that applies to a resource. cgroups has the lines of
+// its processes' /proc/PID/cgroup.
 func (f *faults) sampleCgroup(cgroups string, s *sink) {
 	for _, limited := range f.cgroupOOMs {
 		for text := range strings.Lines(cgroups) {
@@ -210,6 +210,7 @@ func (f *faults) sampleCgroup(cgroups string, s *sink) {
 			version2 := fields[1] == "" && !strings.Contains(cgroups, ":memory:")
 			if (version2 || slices.Contains(strings.Split(fields[1], ","), "memory")) && strings.HasPrefix(fields[2]+"/", limited+"/") {
 				s.fault(FaultCgroupOOMKills, "cgroup "+limited+" reached its memory limit")
+				break
 			}
 		}
 	}

@@ -26,10 +26,13 @@ type processes struct {
 	proc      string
 	cgroup    cgroup
 	known     map[int]*process
+	program   []int   // of this sample: the processes other than wrappers, or else all
 	wait, run float64 // of this sample
 }
 
 type process struct {
+	name                string // changes with an execve or a new title
+	wrapper             bool
 	nprocApplies        bool   // false for root, which is exempt from RLIMIT_NPROC
 	start               uint64 // clock ticks since boot; detects PID reuse
 	stat, statm, io     *file
@@ -73,14 +76,13 @@ func (p *processes) forget(pid int) {
 	delete(p.known, pid)
 }
 
-// totals holds the sums of one sample of a process set. For per-process limits, it holds the
-// process that is closest to its limit.
+// totals holds the sums of one sample of a process set.
 type totals struct {
-	cpu, rss, read, written float64
-	cpuOK, ioOK             bool
-	threads                 uint64
-	tasksLimit              float64 // RLIMIT_NPROC, which counts all tasks of the user; exact if the set has a dedicated user
-	data, as, files         nearest
+	cpu, read, written float64
+	cpuOK, ioOK        bool
+	threads            uint64
+	tasksLimit         float64 // RLIMIT_NPROC, which counts all tasks of the user; exact if the set has a dedicated user
+	program, wrappers  consumption
 }
 
 type nearest struct{ value, limit float64 }
@@ -99,7 +101,7 @@ func (p *processes) sample(now time.Time, pids []int, buf []byte, s *sink) {
 		q.seen = false
 	}
 	var t totals
-	p.wait, p.run = 0, 0
+	p.wait, p.run, p.program = 0, 0, p.program[:0]
 	alive := 0
 	for i, pid := range pids {
 		if i == maxProcesses {
@@ -118,21 +120,26 @@ func (p *processes) sample(now time.Time, pids []int, buf []byte, s *sink) {
 		p.cgroup.close() // a restarted process may be in another cgroup
 		return
 	}
+	used := t.program
+	used.addEndangered(t.wrappers)
+	if len(p.program) == 0 {
+		used, p.program = t.wrappers, append(p.program, pids[:min(len(pids), maxProcesses)]...)
+	}
 	s.add("processes", float64(len(pids)), 0, "count", "")
 	threads := Role("")
 	if t.tasksLimit > 0 {
 		threads = RoleUsage
 	}
 	s.add("threads", float64(t.threads), t.tasksLimit, "count", threads)
-	s.add("memory.data", t.data.value, t.data.limit, "bytes", RoleUsage)
-	if t.as.limit > 0 {
-		s.add("memory.virtual", t.as.value, t.as.limit, "bytes", RoleUsage)
+	s.add("memory.data", used.data.value, used.data.limit, "bytes", RoleUsage)
+	if used.as.limit > 0 {
+		s.add("memory.virtual", used.as.value, used.as.limit, "bytes", RoleUsage)
 	}
-	p.cgroup.refresh(now, filepath.Join(p.proc, strconv.Itoa(pids[0])))
+	p.cgroup.refresh(now, p.proc, pids[:min(len(pids), maxProcesses)])
 	cpus := p.cgroup.sample(t.cpu, buf, s)
-	s.add("memory.rss", t.rss, 0, "bytes", "")
-	if t.files.value > 0 {
-		s.add("files.open", t.files.value, t.files.limit, "count", RoleUsage)
+	s.add("memory.rss", used.rss, 0, "bytes", "")
+	if used.files.value > 0 {
+		s.add("files.open", used.files.value, used.files.limit, "count", RoleUsage)
 	}
 	if t.cpuOK {
 		s.add("cpu", t.cpu, cpus, "count", "")
@@ -173,14 +180,21 @@ func (p *processes) sampleOne(now time.Time, pid int, buf []byte, t *totals) boo
 		return false
 	}
 	q.start, q.seen = v[18], true
-	t.threads += v[16]
-	t.rss += float64(v[20]) * pageSize
-	if rate, ok := q.cpu.rate(v[10]+v[11], now); ok {
-		t.cpu, t.cpuOK = t.cpu+rate/userHz, true
+	if q.name != string(b[:i]) {
+		q.name, q.limitsAt = string(b[:i]), time.Time{}
 	}
 	if now.Sub(q.limitsAt) >= limitsEvery {
 		p.readLimits(pid, q, buf)
-		q.limitsAt = now
+		q.limitsAt, q.wrapper = now, isWrapper(filepath.Join(p.proc, strconv.Itoa(pid)))
+	}
+	used := &t.wrappers
+	if !q.wrapper {
+		used, p.program = &t.program, append(p.program, pid)
+	}
+	t.threads += v[16]
+	used.rss += float64(v[20]) * pageSize
+	if rate, ok := q.cpu.rate(v[10]+v[11], now); ok {
+		t.cpu, t.cpuOK = t.cpu+rate/userHz, true
 	}
 	if q.tasksLimit > 0 && (t.tasksLimit == 0 || q.tasksLimit < t.tasksLimit) {
 		t.tasksLimit = q.tasksLimit
@@ -190,8 +204,8 @@ func (p *processes) sampleOne(now time.Time, pid int, buf []byte, t *totals) boo
 	// KiB.
 	var m [7]uint64
 	if numbers(q.statm.read(buf), m[:]) == 7 {
-		t.data.take(float64(m[5])*pageSize, q.dataLimit)
-		t.as.take(float64(m[0])*pageSize, q.asLimit)
+		used.data.take(float64(m[5])*pageSize, q.dataLimit)
+		used.as.take(float64(m[0])*pageSize, q.asLimit)
 	}
 	if b := q.io.read(buf); len(b) > 0 {
 		r, ok1 := number(b, "\nread_bytes: ")
@@ -203,7 +217,7 @@ func (p *processes) sampleOne(now time.Time, pid int, buf []byte, t *totals) boo
 		}
 	}
 	if n, ok := entries(q.fdPath, buf); ok {
-		t.files.take(float64(n), q.filesLimit)
+		used.files.take(float64(n), q.filesLimit)
 	}
 	p.sampleThreads(now, q, v[16], buf)
 	return true
