@@ -58,6 +58,9 @@ func (g *cgroup) refresh(now time.Time, proc string, pids []int) {
 		return
 	}
 	most, used, slab := g.maxQuota, g.used, g.slab
+	if strings.Count(names, "\n") > strings.Count(g.names, "\n") {
+		most = 0 // the quota of an additional cgroup, such as a container's, is no reduction
+	}
 	g.close()
 	g.at, g.names, g.maxQuota, g.used, g.slab = now, names, most, used, slab
 	g.memory = append(g.open("", "memory.max", "memory.current", "memory.stat"),

@@ -271,6 +271,7 @@ func (c *Collector) sampleProcesses(now time.Time, t *Target, r *resource, s *si
 	if !slices.ContainsFunc(t.PIDs, func(pid int) bool { return r.processes.known[pid] != nil }) {
 		r.warmUp.samples = 0 // started or restarted
 		clear(r.warmUp.series)
+		r.processes.cgroup.close() // it may have been created again under the same name
 	}
 	r.processes.cgroup.slab = c.host.slab
 	r.processes.sample(now, t.PIDs, c.buf, s)

@@ -2,6 +2,7 @@ package collect
 
 import (
 	"fmt"
+	"os"
 	"path/filepath"
 	"testing"
 	"time"
@@ -47,5 +48,37 @@ func TestCgroupLimitsOfEveryProcessCount(t *testing.T) {
 	got := values(c.Sample(t.Context(), noon, []Target{{Resource: "a", PIDs: []int{10, 11}}})[1])
 	if got["memory.cgroup"] != 700 || got["threads.cgroup"] != 40 {
 		t.Errorf("the second process's cgroup is missing from %v", got)
+	}
+}
+
+func TestCPUQuotaOfAStartingContainerIsNoReduction(t *testing.T) {
+	proc, sys := tree(t)
+	writeProcess(t, proc, 10, 100, 1000, 5)
+	writeProcess(t, proc, 11, 100, 1000, 5)
+	write(t, "50000 100000\n", sys, "fs/cgroup/shop/11/cpu.max")
+	c := New(Config{Proc: proc, Sys: sys, Kmsg: filepath.Join(proc, "none")})
+	defer c.Close()
+	c.Sample(t.Context(), noon, []Target{{Resource: "a", PIDs: []int{10}}})
+	if got := values(c.Sample(t.Context(), noon.Add(limitsEvery), []Target{{Resource: "a", PIDs: []int{10, 11}}})[1]); got["cpu.withheld"] != 0 {
+		t.Errorf("%g CPUs are reported as withheld", got["cpu.withheld"])
+	}
+}
+
+func TestRestartBetweenSamplesReopensTheCgroup(t *testing.T) {
+	proc, sys := tree(t)
+	c := New(Config{Proc: proc, Sys: sys, Kmsg: filepath.Join(proc, "none")})
+	defer c.Close()
+	for _, pid := range []int{10, 11} {
+		if err := os.RemoveAll(filepath.Join(sys, "fs/cgroup/shop")); err != nil {
+			t.Fatal(err)
+		}
+		writeProcess(t, proc, pid, 100, 1000, 5)
+		write(t, "0::/shop\n", proc, fmt.Sprint(pid), "cgroup")
+		write(t, fmt.Sprintln(pid), sys, "fs/cgroup/shop/pids.current")
+		write(t, "100\n", sys, "fs/cgroup/shop/pids.max")
+		b := c.Sample(t.Context(), noon.Add(time.Duration(pid)*limitsEvery), []Target{{Resource: "a", PIDs: []int{pid}}})[1]
+		if got := find(t, b, "threads.cgroup").Value; got != float64(pid) {
+			t.Errorf("got %g tasks, want %d", got, pid)
+		}
 	}
 }
