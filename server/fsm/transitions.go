@@ -313,9 +313,11 @@ func (s State) MayRenew(r forestall.ResourceID, epoch uint64) error {
 	return nil
 }
 
-// stopsGracefully reports whether r is the source of a planned move, or of a rollback.
+// stopsGracefully reports whether r is the source of a planned move or of a rollback, or is stopped for
+// the deletion of its group. None of these relies on the expiry of its lease.
 func stopsGracefully(op forestall.Operation, r forestall.ResourceID) bool {
-	return op.Source == r && (op.State == forestall.Undoing || slices.Contains(plannedMoveKinds, op.Kind))
+	return op.Source == r && (op.State == forestall.Undoing || slices.Contains(plannedMoveKinds, op.Kind)) ||
+		op.Destination == r && op.Kind == forestall.Deprovision
 }
 
 // checkObserved guards TriggerFail. Either the resource's own agent saw all its processes

@@ -109,16 +109,17 @@ func IsLeftover(res forestall.Resource) bool {
 // than once, and the agent rejects a task from an earlier epoch.
 const removalAttempts = 4
 
-// removalSteps returns placeholder operations from which the task IDs for draining and
+// removalSteps returns placeholder operations from which the task IDs for draining, stopping and
 // removing the leftover resource res are derived. The removal steps get new names every minute
 // until one succeeds. The IDs include a timestamp, because an agent's journal may hold results
 // for an earlier resource of the same name.
 func removalSteps(res forestall.Resource, now time.Time) []forestall.Operation {
 	id := forestall.OperationID(fmt.Sprintf("%s-%d", res.ID, res.PhaseSince.Unix()))
 	drain := forestall.Operation{ID: id, Group: res.Group, Step: string(forestall.VerbDrain), StepSince: res.PhaseSince}
-	retire := drain
+	stop, retire := drain, drain
+	stop.Step = string(forestall.VerbFence)
 	retire.Step = fmt.Sprintf("retire-%d", now.Sub(res.PhaseSince)/retireWithin)
-	steps := []forestall.Operation{drain, retire}
+	steps := []forestall.Operation{drain, stop, retire}
 	for n := 1; n < removalAttempts; n++ {
 		again := retire
 		again.Step += fmt.Sprintf("-%d", n)
@@ -146,8 +147,13 @@ func RemoveLeftover(s fsm.State, res forestall.Resource, v View, now time.Time) 
 		if waiting, msg := r.drainResource(res); msg == "" {
 			return waiting
 		}
+		r.op = steps[1] // one task for the whole stop, because another would repeat the signal
+		stop := r.task(forestall.VerbFence, res, stopLimit(r.spec))
+		if got := v.Tasks[stop.ID]; !got.Done && r.spec.Process != nil && r.since() < (r.spec.Policy.DrainTimeout+stop.Timeout).D() {
+			return r.inFlight(stop, got)
+		}
 	}
-	for _, r.op = range steps[1:] {
+	for _, r.op = range steps[2:] {
 		if got := v.Tasks[TaskOf(r.op)]; !got.Done || got.OK {
 			break
 		}

@@ -263,7 +263,7 @@ func (r run) retire(why string, end fsm.EndOperation) Step {
 		away.Role, away.Phase = forestall.RoleNone, forestall.Retiring
 		return do(append(c, away)...)
 	}
-	t := r.task(forestall.VerbDeprovision, r.dst, retireWithin)
+	t := r.task(forestall.VerbDeprovision, r.dst, stopLimit(r.spec))
 	if r.adopts() || r.adoptsReplica() {
 		t = r.revertAdoption()
 	}

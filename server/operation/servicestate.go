@@ -3,7 +3,6 @@ package operation
 import (
 	"cmp"
 	"slices"
-	"time"
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/routing"
@@ -67,14 +66,6 @@ func (r run) undoStop(undone fsm.EndOperation) Step {
 		return r.fail("%s; %s may still be drained: %s", undone.Error, r.src.ID, failure)
 	}
 	return do(undone)
-}
-
-// stopLimit returns the time limit of a task that stops an instance gracefully.
-func stopLimit(spec forestall.GroupSpec) time.Duration {
-	if p := spec.Process; p != nil {
-		return retireWithin + p.StopGrace.D()
-	}
-	return retireWithin
 }
 
 // startInstance starts a resource that stopInstance has stopped, in its former role. A writer gets the next

@@ -34,19 +34,29 @@ func (r run) activationLimit() time.Duration {
 	return activateWithin
 }
 
+// stopLimit returns the time limit of a task that stops an instance gracefully.
+func stopLimit(spec forestall.GroupSpec) time.Duration {
+	if p := spec.Process; p != nil {
+		return max(retireWithin, p.StopGrace.D()+retireWithin/2)
+	}
+	return retireWithin
+}
+
 // reconfigureLimit returns the time limit for restarting one member. The agent reserves a third
 // of it for a start with the previous configuration.
 func reconfigureLimit(spec forestall.GroupSpec) time.Duration {
-	return reconfigureWithin + 3*spec.StartTimeout.D()
+	return reconfigureWithin + 3*(spec.StartTimeout.D()+stopLimit(spec)-retireWithin)
 }
 
-// startTime returns how long a step may wait for an instance to start, in addition to its own limit.
-func startTime(spec forestall.GroupSpec, step string) time.Duration {
+// instanceTime returns how long a step may wait for an instance to start or stop, in addition to its own limit.
+func instanceTime(spec forestall.GroupSpec, step string) time.Duration {
 	switch verb, _, _ := strings.Cut(step, "-"); verb {
 	case "activate", "restart", "start":
 		return spec.StartLimit()
 	case "rejoin", "drill", "undo": // their limits allow for the default
 		return spec.StartTimeout.D()
+	case "stop", "fence", "deprovision", "retire":
+		return stopLimit(spec) - retireWithin
 	}
 	return 0
 }

@@ -57,7 +57,7 @@ func StepDeadline(s fsm.State, op forestall.Operation) time.Time {
 		}
 		p.Ramp.Soak = forestall.Duration(soakAtMost(soak.D(), g.Spec.WithDefaults().Probes))
 	}
-	return StepStart(op).Add(stepLimit(p, dst.Tier, op.Step) + startTime(g.Spec, op.Step))
+	return StepStart(op).Add(stepLimit(p, dst.Tier, op.Step) + instanceTime(g.Spec, op.Step))
 }
 
 // gateNeedsOperatorAfter is how long an approval check may block a rollout before an operator

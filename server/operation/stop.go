@@ -187,7 +187,7 @@ func (r run) retiring(res forestall.Resource) fsm.Transition {
 // runUntilOK retries a task on the destination until it succeeds and check returns "". Until
 // then, the result is not Done and the step is the wait or retry.
 func (r run) runUntilOK(verb forestall.TaskVerb, check func(forestall.TaskResult) string) (forestall.TaskResult, Step) {
-	t := r.task(verb, r.dst, retireWithin)
+	t := r.task(verb, r.dst, stopLimit(r.spec))
 	res, done, why := r.outcome(t)
 	if !done || !res.Done && !r.v.Connected[t.Node] { // keep the same task until the agent reconnects
 		s := r.inFlight(t, res)

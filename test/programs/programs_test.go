@@ -148,18 +148,23 @@ policy: {autonomy: auto}
 			}
 		}
 		until(t, "no operation runs", func() bool { return s.group(t, p.name).GetGroup().GetOperation() == "" })
+		s.cli(t, "group", "stop", p.name)
+		until(t, "no process is left", func() bool { return s.shell(t, "grep -ls JOURNAL="+p.journal()+" /proc/[0-9]*/environ || true") == "" })
+		stopped := len(s.journals(t, p))
+		s.cli(t, "group", "start", p.name)
+		check(t, s.request(http.MethodPost, fmt.Sprintf("http://127.0.0.1:%d/", p.port+1000)))
+		until(t, "all workers run again", func() bool {
+			return len(s.journals(t, p)) >= stopped+p.workers && s.group(t, p.name).GetGroup().GetOperation() == ""
+		})
 		s.cli(t, "group", "delete", p.name, "--stop")
-		journals, killed := s.journals(t, p), 0
-		if writers == "single" { // a deletion revokes the lease, so the guardian kills the last instance
-			killed = p.workers
-		}
+		journals := s.journals(t, p)
 		unfinished := slices.DeleteFunc(slices.Clone(journals), func(events string) bool {
 			// By default, systemd itself repeats the signal when the main process exits.
 			repeats := g.GetGroup().GetSpec().GetDriver() == "systemd" && p.unit == ""
 			return events == "started stopping finished" || repeats && events == "started stopping stopping finished"
 		})
-		if len(journals) < 2*p.workers || len(unfinished) > killed {
-			t.Errorf("the processes recorded %q; want all but %d to finish after one SIGTERM", journals, killed)
+		if len(journals) < 2*p.workers || len(unfinished) > 0 {
+			t.Errorf("the processes recorded %q; want all to finish after one SIGTERM", journals)
 		}
 	})
 	if left := s.shell(t, "grep -ls JOURNAL=/ /proc/[0-9]*/environ || true"); left != "" {

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/facts"
 )
 
@@ -57,7 +58,7 @@ func (in ruleInput) healthAlerts(g forestall.Group) (out []forestall.Alert) {
 	var troubles, blind []string
 	served := false
 	for _, r := range in.state.ResourcesOf(g.Spec.ID) {
-		if _, held := in.state.HoldAt(in.now, forestall.Maintenance, g.Spec.ID, r.ID); held {
+		if _, held := in.state.HoldAt(in.now, forestall.Maintenance, g.Spec.ID, r.ID); held || in.justRestarting(g, r.ID) {
 			served = served || r.IsActive()
 			continue
 		}
@@ -84,6 +85,12 @@ func (in ruleInput) healthAlerts(g forestall.Group) (out []forestall.Alert) {
 		add(GroupDown, "critical", fmt.Sprintf("%s is down: %s", g.Spec.ID, cmp.Or(why, withoutInstance(g))))
 	}
 	return out
+}
+
+// justRestarting reports whether a rolling restart has only just taken the resource out of service.
+func (in ruleInput) justRestarting(g forestall.Group, id forestall.ResourceID) bool {
+	op, _ := in.running(g)
+	return fsm.Restarting(op) == id && in.now.Sub(op.StepSince) < repairGrace && !in.isFiring(GroupDown, g)
 }
 
 // withoutInstance describes a group that has no active instance. It returns "" if none is expected.
