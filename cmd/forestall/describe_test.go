@@ -116,14 +116,46 @@ func TestFaultComesFirst(t *testing.T) {
 }
 
 func TestMissingInstancesAreCounted(t *testing.T) {
-	for _, line := range []string{"status", "group list", "explain web"} {
+	for _, line := range []string{"group list", "explain web"} {
 		s := newService()
 		if out := s.output(t, line); strings.Contains(out, "of 3") {
 			t.Errorf("%s counts a complete group:\n%s", line, out)
 		}
-		s.group.Resources = s.group.Resources[:2]
-		s.group.Resources[1].Health = "failed"
+		s.group.Instances, s.group.Serving = 3, 1
 		s.output(t, line, "1 of 3")
+	}
+}
+
+func TestStatusCountsMissingInstancesInLargeFleet(t *testing.T) {
+	s := newService()
+	s.responses["GetStatus"] = &pb.GetStatusResponse{Leader: "s1", Groups: 2000}
+	s.responses["ListGroupSummaries"] = &pb.ListGroupSummariesResponse{Total: 2000, Groups: []*pb.GroupSummary{
+		{Id: "web", Instances: 3, Serving: 1}, {Id: "api", Instances: 3, Serving: 3}, {Id: "batch", State: "Stopped"},
+	}}
+	s.output(t, "status", "  web has 1 of 3 instances\n")
+}
+
+func TestInstancesAreCountedForOlderServer(t *testing.T) {
+	s := newService()
+	s.group.Resources[1].State = "Failed"
+	s.output(t, "group describe web", "2 of 3")
+}
+
+func TestStoppedServiceIsNotShownAsFailing(t *testing.T) {
+	s := newService()
+	g := s.group
+	g.Spec.State, g.State, g.Instances, g.Serving, g.Protection = "stopped", "Stopped", 0, 0, nil
+	for i, r := range g.Resources {
+		r.State, r.Stopped, r.Health = "Stopped", true, "unknown"
+		g.Scores[i].Stale, s.probes.Results[i].Result = true, "failing"
+	}
+	for _, line := range []string{"group describe web", "explain web"} {
+		out := s.output(t, line, "Stopped", "forestall group start web")
+		for _, text := range []string{"0 of ", "failing", "STALE", "health unknown"} {
+			if strings.Contains(out, text) {
+				t.Errorf("%s shows %q:\n%s", line, text, out)
+			}
+		}
 	}
 }
 

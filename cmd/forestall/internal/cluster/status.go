@@ -110,27 +110,36 @@ func stateCounts(all []*forestallpb.GroupsInState) string {
 	return strings.Join(parts, ", ")
 }
 
-// maxGroupsListed is the size of the largest fleet whose groups status reads in full.
-const maxGroupsListed = 500
-
 // incompleteGroups names the first few groups that have fewer instances than their spec declares.
 func incompleteGroups(ctx context.Context, env *cli.Env, c *client.Client, r *forestallpb.GetStatusResponse) string {
-	if r.GetLeader() == "" || r.GetGroups() > maxGroupsListed {
+	if r.GetLeader() == "" {
 		return ""
 	}
 	ctx, cancel := context.WithTimeout(ctx, query.OptionalTimeout)
 	defer cancel()
-	all, err := query.Groups(ctx, env, c)
-	if err != nil {
-		return ""
-	}
+	const pageSize = 200
 	var names []string
-	for _, g := range all.GetGroups() {
-		if count := render.IncompleteInstances(g); count != "" {
-			names = append(names, g.GetSpec().GetId()+" has "+count)
+	for offset, more := int32(0), true; more; offset += pageSize {
+		page, err := c.Console.ListGroupSummaries(ctx, &forestallpb.ListGroupSummariesRequest{
+			OrderBy: "state", Offset: offset, PageSize: pageSize, Consistency: env.Consistency,
+		})
+		if err != nil {
+			break
 		}
+		groups := page.GetGroups()
+		for _, g := range groups {
+			if count := render.IncompleteInstances(int(g.GetServing()), int(g.GetInstances())); count != "" {
+				names = append(names, g.GetId()+" has "+count)
+			}
+		}
+		// The worst groups come first, so the pages after a healthy group are not needed.
+		more = len(groups) == pageSize && hasProblem(groups[pageSize-1])
 	}
 	return strings.Join(format.FirstFew(names, 5), ", ")
+}
+
+func hasProblem(g *forestallpb.GroupSummary) bool {
+	return g.GetFault() != "" || g.GetServing() < g.GetInstances()
 }
 
 // exposedGroups fetches the reason and remedy for the groups that a status names as not

@@ -51,7 +51,7 @@ func (s situation) needsAttention(r *forestallpb.ExplainResponse) bool {
 		g.GetOperation() == "" && g.GetUnitMove() == nil && g.GetRecovery() == nil && !g.GetDeleting()
 	replayDiffers := stored.GetPlanner() == r.GetPlanner() && !r.GetIdentical()
 	atRisk := slices.ContainsFunc(g.GetResources(), func(m *forestallpb.Resource) bool { return query.AtRisk(m, r.GetScores()) })
-	failing := len(s.faults) > 0 || render.IncompleteInstances(g) != "" || query.OperationFailedRecently(s.group) || query.RemedyUnconfirmed(g)
+	failing := len(s.faults) > 0 || render.IncompleteInstances(query.Instances(g)) != "" || query.OperationFailedRecently(s.group) || query.RemedyUnconfirmed(g)
 	return !healthy || !protected || !configured || !idle || replayDiffers || atRisk || failing
 }
 
@@ -60,7 +60,7 @@ func (s situation) needsAttention(r *forestallpb.ExplainResponse) bool {
 func (s situation) headline() (fact, remedy string) {
 	g, d, running := s.group.GetGroup(), s.plan, s.running
 	id, p := g.GetSpec().GetId(), g.GetProtection()
-	count := render.IncompleteInstances(g)
+	count := render.IncompleteInstances(query.Instances(g))
 	state := id + " is " + g.GetState() + format.If(count != "", " with "+count)
 	if !slices.ContainsFunc(g.GetResources(), query.IsActive) {
 		state = id + " has no active instance"
@@ -73,6 +73,8 @@ func (s situation) headline() (fact, remedy string) {
 		return fmt.Sprintf("%s; a %s is waiting for approval: %s", state, o.GetKind(), o.GetReason()), "forestall operation approve " + o.GetId()
 	case o != nil && o.GetEndedAt() == nil:
 		return fmt.Sprintf("%s; a %s is at step %s: %s", state, o.GetKind(), o.GetStep(), cmp.Or(running.GetWaiting(), o.GetReason())), ""
+	case query.SpecStops(g) && g.GetState() == string(forestall.Stopped):
+		return state + ", as its spec declares; to start it, run forestall group start " + id, ""
 	case render.RecommendedCommand(d) != "":
 		return state + "; " + d.GetReason(), render.RecommendedCommand(d)
 	case !active && strings.HasPrefix(d.GetClass(), "failed"), !active && len(g.GetRoute().GetEndpoints()) == 0:

@@ -80,7 +80,7 @@ func groupRow(g *forestallpb.Group) []string {
 // groupNotes returns the NOTES cell of g.
 func groupNotes(g *forestallpb.Group, holds []*forestallpb.Hold) string {
 	var notes []string
-	if count := render.IncompleteInstances(g); count != "" {
+	if count := render.IncompleteInstances(query.Instances(g)); count != "" {
 		notes = append(notes, count)
 	}
 	if s := g.GetConfigStatus(); s != "" && s != string(specdiff.Applied) {

@@ -94,6 +94,12 @@ func detailFacts(g *forestallpb.Group) []string {
 
 func instanceSummary(g *forestallpb.Group) string {
 	running, declared := query.Instances(g)
+	switch {
+	case g.GetDeleting():
+		return fmt.Sprintf("%d serving", running)
+	case query.SpecStops(g):
+		return fmt.Sprintf("%d serving; stopped until forestall group start %s", running, g.GetSpec().GetId())
+	}
 	return fmt.Sprintf("%d of %d", running, declared)
 }
 
@@ -103,7 +109,9 @@ func probeSummary(g *forestallpb.Group, results []*forestallpb.ProbeResult) stri
 	counts := map[outcome]int{}
 	var names, lines []string
 	for _, p := range results {
-		if slices.ContainsFunc(g.GetResources(), func(r *forestallpb.Resource) bool { return r.GetId() == p.GetResource() && query.IsActive(r) }) {
+		if slices.ContainsFunc(g.GetResources(), func(r *forestallpb.Resource) bool {
+			return r.GetId() == p.GetResource() && query.IsActive(r) && !r.GetStopped()
+		}) {
 			counts[outcome{p.GetProbe(), p.GetResult()}]++
 			names = append(names, p.GetProbe())
 		}

@@ -1,32 +1,37 @@
 package query
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
-	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-// Instances returns the number of active instances of g that have neither failed nor been stopped,
-// and the number that its spec declares.
+// Instances returns the number of serving instances of g, and the number that should serve, which
+// is 0 if g is stopped or being deleted.
 func Instances(g *forestallpb.Group) (running, declared int) {
+	if g.GetInstances() > 0 || g.GetDeleting() || SpecStops(g) {
+		return int(g.GetServing()), int(g.GetInstances())
+	}
+	// Servers before 0.4 report neither number.
 	for _, r := range g.GetResources() {
-		if IsActive(r) && r.GetHealth() != string(forestall.HealthFailed) && !r.GetStopped() {
+		if IsActive(r) && r.GetState() != string(forestall.Failed) && !r.GetStopped() {
 			running++
 		}
 	}
-	declared = max(1, int(g.GetSpec().GetInstances()))
-	if spec, err := convert.Record[forestall.GroupSpec](g.GetSpec()); err == nil {
-		declared = spec.WithDefaults().Instances // a list of members determines the default
-	}
-	return running, declared
+	return running, cmp.Or(int(g.GetSpec().GetInstances()), running, 1)
 }
 
-// InService reports whether r is an active instance or a standby.
+// SpecStops reports whether the spec of g asks for its service or VM to be stopped.
+func SpecStops(g *forestallpb.Group) bool {
+	return cmp.Or(g.GetSpec().GetState(), g.GetSpec().GetLibvirt().GetState()) == forestall.DesiredStopped
+}
+
+// InService reports whether r is an active instance or a standby, and is not stopped.
 func InService(r *forestallpb.Resource) bool {
-	return IsActive(r) || r.GetRole() == string(forestall.RoleStandby)
+	return !r.GetStopped() && (IsActive(r) || r.GetRole() == string(forestall.RoleStandby))
 }
 
 // IsUnhealthy reports whether r is degraded or has failed.

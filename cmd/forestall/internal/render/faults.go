@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/cmd/forestall/internal/query"
@@ -51,8 +50,6 @@ func failingProbe(r *forestallpb.Resource, probes []*forestallpb.ProbeResult) st
 
 // IncompleteInstances returns a count such as "1 of 3 instances" if some are missing, and otherwise "".
 // The state of a group with one instance already shows that.
-func IncompleteInstances(g *forestallpb.Group) string {
-	running, declared := query.Instances(g)
-	missing := running < declared && declared > 1 && g.GetState() != string(forestall.Stopped)
-	return format.If(missing, fmt.Sprintf("%d of %d instances", running, declared))
+func IncompleteInstances(running, declared int) string {
+	return format.If(running < declared && declared > 1, fmt.Sprintf("%d of %d instances", running, declared))
 }
