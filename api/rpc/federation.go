@@ -33,7 +33,8 @@ type FederationBackend interface {
 	// cluster. datacenter is the one that the client named, if any.
 	Route(ctx context.Context, datacenter, method string, req any) (grpc.ClientConnInterface, error)
 	// AddCrossSite adds the cross-site groups to this cluster's response, if it is a list or a
-	// status. Calls made with ctx carry the client's identity.
+	// status. Calls made with ctx carry the client's identity. It adds the group summaries of
+	// all pages, which the caller must sort and count.
 	AddCrossSite(ctx context.Context, method string, req, resp proto.Message)
 	// ResolveSpec returns spec with the environment names under which it is stored.
 	ResolveSpec(ctx context.Context, spec forestall.GroupSpec) (forestall.GroupSpec, error)
@@ -92,13 +93,22 @@ func (i *interceptor) withHomeDatacenter(ctx context.Context) context.Context {
 
 // addCrossSite adds information about cross-site groups to a response. Only the server that
 // the user called directly does so.
-func (i *interceptor) addCrossSite(ctx context.Context, method string, req, resp any) {
+func (i *interceptor) addCrossSite(ctx context.Context, method string, req, resp any, local func(req any) (any, error)) error {
 	b, federates := i.cfg.Backend.(FederationBackend)
 	question, _ := req.(proto.Message)
 	answer, _ := resp.(proto.Message)
-	if c := CallerOf(ctx); federates && answer != nil && c.Role == RoleOperator && c.Datacenter == "" && namedDatacenter(ctx) == "" {
-		b.AddCrossSite(OnBehalf(i.withHomeDatacenter(ctx)), method, question, answer)
+	if c := CallerOf(ctx); !federates || answer == nil || c.Role != RoleOperator || c.Datacenter != "" || namedDatacenter(ctx) != "" {
+		return nil
 	}
+	ctx = OnBehalf(i.withHomeDatacenter(ctx))
+	if page, ok := resp.(*forestallpb.ListGroupSummariesResponse); ok {
+		r, _ := req.(*forestallpb.ListGroupSummariesRequest)
+		crossSite := &forestallpb.ListGroupSummariesResponse{}
+		b.AddCrossSite(ctx, method, r, crossSite)
+		return mergeSummaries(r, page, crossSite.GetGroups(), local)
+	}
+	b.AddCrossSite(ctx, method, question, answer)
+	return nil
 }
 
 // routed wraps the handler of a server-streaming call. It forwards the call if another

@@ -75,11 +75,15 @@ func (i *interceptor) unary(ctx context.Context, req any, info *grpc.UnaryServer
 	case conn != nil:
 		return i.enforceRemote(ctx, conn, info.FullMethod, rule, req)
 	}
-	defer func() {
-		if err == nil && !forwarded {
-			i.addCrossSite(ctx, info.FullMethod, req, resp)
-		}
-	}()
+	local := func(req any) (any, error) { return i.serveInCluster(ctx, req, info, rule, forwarded, next) }
+	if resp, err = local(req); err != nil || forwarded {
+		return resp, err
+	}
+	return resp, i.addCrossSite(ctx, info.FullMethod, req, resp, local)
+}
+
+// serveInCluster handles an admitted call on this server, or forwards it within the cluster.
+func (i *interceptor) serveInCluster(ctx context.Context, req any, info *grpc.UnaryServerInfo, rule rule, forwarded bool, next grpc.UnaryHandler) (any, error) {
 	if conn, err := i.forwardTarget(ctx, rule, req, forwarded); err != nil || conn != nil {
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", short(info.FullMethod), err)

@@ -14,11 +14,14 @@ import (
 
 // rankedGroup is a group with the values that order it by risk.
 type rankedGroup struct {
-	*forestall.Group
 	availability
+	id    forestall.GroupID
 	state forestall.State
 	score forestall.FailureScore // highest score among the active resources; zero if none has one
 	nodes []string
+
+	group   *forestall.Group          // set if it was read from the state
+	summary *forestallpb.GroupSummary // set if it was read from a response
 }
 
 // risk is the Failure Score, except that a group that is down ranks above any score.
@@ -31,13 +34,13 @@ func (g *rankedGroup) risk() int {
 
 func rank(s State, live Live, g forestall.Group) *rankedGroup {
 	resources := s.ResourcesOf(g.Spec.ID)
-	out := &rankedGroup{Group: &g, state: groupState(resources), availability: availabilityOf(g, resources)}
+	out := &rankedGroup{id: g.Spec.ID, group: &g, state: groupState(resources), availability: availabilityOf(g, resources)}
 	for _, r := range resources {
 		if !r.IsActive() {
 			continue
 		}
 		out.nodes = append(out.nodes, string(r.Node))
-		if score, ok := live.Score(r.ID); ok && score.Percent >= out.score.Percent {
+		if score, ok := live.Score(r.ID); ok && !r.Stopped && score.Percent >= out.score.Percent {
 			out.score = score
 		}
 	}
@@ -66,21 +69,20 @@ func (c console) ListGroupSummaries(ctx context.Context, r *forestallpb.ListGrou
 		}
 		all = append(all, rank(s, view.live, g))
 	}
-	slices.SortFunc(all, func(a, b *rankedGroup) int {
-		return cmp.Or(cmp.Compare(b.severity(), a.severity()), cmp.Compare(b.risk(), a.risk()), cmp.Compare(stateRank(a.state), stateRank(b.state)), cmp.Compare(a.Spec.ID, b.Spec.ID))
-	})
-	if err := orderGroups(all, r.GetOrderBy(), view); err != nil {
+	protection := func(g *rankedGroup) forestall.ProtectionState { return view.protection(*g.group).State }
+	if err := orderGroups(all, r.GetOrderBy(), protection); err != nil {
 		return nil, err
 	}
 	out := &forestallpb.ListGroupSummariesResponse{}
 	for _, g := range all {
-		g.count(out, 1)
+		g.count(out)
 	}
 	for _, g := range all[min(offset, len(all)):min(offset+size, len(all))] {
-		policy := g.Spec.WithDefaults().Policy
+		spec := g.group.Spec
+		policy := spec.WithDefaults().Policy
 		m := &forestallpb.GroupSummary{
-			Id: string(g.Spec.ID), Driver: g.Spec.Driver, State: string(g.state), Nodes: g.nodes, Autonomy: string(policy.Autonomy),
-			Preprovision: int32(firstThreshold(g.Spec, policy)), Activate: int32(policy.Activate), Protection: convert.Protection(view.protection(*g.Group)),
+			Id: string(g.id), Driver: spec.Driver, State: string(g.state), Nodes: g.nodes, Autonomy: string(policy.Autonomy),
+			Preprovision: int32(firstThreshold(spec, policy)), Activate: int32(policy.Activate), Protection: convert.Protection(view.protection(*g.group)),
 			Instances: g.instances, Serving: g.serving, Fault: g.fault,
 		}
 		if g.score.Resource != "" {

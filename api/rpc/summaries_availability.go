@@ -31,20 +31,15 @@ func (a availability) severity() int {
 	return groupAvailable
 }
 
-// count adds n groups with this availability to the totals of out.
-func (a availability) count(out *forestallpb.ListGroupSummariesResponse, n int32) {
-	out.Total += n
+// count adds a group with this availability to the totals of out.
+func (a availability) count(out *forestallpb.ListGroupSummariesResponse) {
+	out.Total++
 	switch a.severity() {
 	case groupDown:
-		out.Down += n
+		out.Down++
 	case groupDegraded:
-		out.Degraded += n
+		out.Degraded++
 	}
-}
-
-// UncountSummary subtracts g from the totals of out.
-func UncountSummary(out *forestallpb.ListGroupSummariesResponse, g *forestallpb.GroupSummary) {
-	availability{g.GetInstances(), g.GetServing(), g.GetFault()}.count(out, -1)
 }
 
 func availabilityOf(g forestall.Group, resources []forestall.Resource) availability {
@@ -62,7 +57,7 @@ func availabilityOf(g forestall.Group, resources []forestall.Resource) availabil
 		default:
 			a.serving++
 			if state == forestall.Degraded {
-				degraded = faultOf(r)
+				degraded = faultOf(r) + recordedAt(r)
 			}
 		}
 	}
@@ -78,4 +73,13 @@ func availabilityOf(g forestall.Group, resources []forestall.Resource) availabil
 
 func faultOf(r forestall.Resource) string {
 	return string(r.ID) + ": " + cmp.Or(r.Reason, "health is "+string(r.Health))
+}
+
+// recordedAt dates the reason of a degraded resource, which can quote a score or a forecast that
+// has changed since.
+func recordedAt(r forestall.Resource) string {
+	if r.HealthSince.IsZero() {
+		return ""
+	}
+	return r.HealthSince.UTC().Format(" (as of Jan 2 15:04 UTC)")
 }

@@ -8,8 +8,11 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 )
 
-// orderGroups sorts all by ListGroupSummariesRequest.order_by. Equal groups keep their order.
-func orderGroups(all []*rankedGroup, by string, view statusView) error {
+// orderGroups sorts all by ListGroupSummariesRequest.order_by. Equal groups are sorted by risk.
+func orderGroups(all []*rankedGroup, by string, protection func(*rankedGroup) forestall.ProtectionState) error {
+	slices.SortFunc(all, func(a, b *rankedGroup) int {
+		return cmp.Or(cmp.Compare(b.severity(), a.severity()), cmp.Compare(b.risk(), a.risk()), cmp.Compare(stateRank(a.state), stateRank(b.state)), cmp.Compare(a.id, b.id))
+	})
 	if by == "" {
 		return nil
 	}
@@ -17,7 +20,7 @@ func orderGroups(all []*rankedGroup, by string, view statusView) error {
 	key, descending := strings.CutPrefix(by, "-")
 	switch key {
 	case "id":
-		compare = func(a, b *rankedGroup) int { return cmp.Compare(a.Spec.ID, b.Spec.ID) }
+		compare = func(a, b *rankedGroup) int { return cmp.Compare(a.id, b.id) }
 	case "score":
 		compare = func(a, b *rankedGroup) int { return cmp.Compare(int(a.score.Percent), int(b.score.Percent)) }
 	case "state":
@@ -30,7 +33,7 @@ func orderGroups(all []*rankedGroup, by string, view statusView) error {
 		worstFirst := []forestall.ProtectionState{forestall.Unprotected, forestall.ProtectedManually, forestall.Protected, ""}
 		ranks := map[*rankedGroup]int{}
 		for _, g := range all {
-			ranks[g] = slices.Index(worstFirst, view.protection(*g.Group).State)
+			ranks[g] = slices.Index(worstFirst, protection(g))
 		}
 		compare = func(a, b *rankedGroup) int { return cmp.Compare(ranks[a], ranks[b]) }
 	default:

@@ -7,7 +7,6 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
-	"github.com/forestall/forestall/api/rpc"
 	"github.com/forestall/forestall/server/fsm"
 )
 
@@ -27,11 +26,6 @@ func omitAssumed(local fsm.State, response proto.Message) {
 	case *forestallpb.ListGroupsResponse:
 		removeMatching(&r.Groups, func(g *forestallpb.Group) bool { return assumed(g.GetSpec().GetId()) })
 	case *forestallpb.ListGroupSummariesResponse:
-		for _, g := range r.GetGroups() {
-			if assumed(g.GetId()) {
-				rpc.UncountSummary(r, g)
-			}
-		}
 		removeMatching(&r.Groups, func(g *forestallpb.GroupSummary) bool { return assumed(g.GetId()) })
 	case *forestallpb.ListResourcesResponse:
 		removeMatching(&r.Resources, ofAssumed)

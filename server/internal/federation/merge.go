@@ -15,6 +15,9 @@ import (
 	"github.com/forestall/forestall/server/internal/federation/wan"
 )
 
+// summariesPerRead is the largest page of group summaries that the API returns.
+const summariesPerRead = 1000
+
 // AddCrossSite implements rpc.FederationBackend. Cross-site items follow the local ones.
 func (p *Participant) AddCrossSite(ctx context.Context, method string, req, resp proto.Message) {
 	if p.record().ID == "" {
@@ -42,15 +45,11 @@ func (p *Participant) AddCrossSite(ctx context.Context, method string, req, resp
 		out.Holds, out.Storms = append(out.Holds, p.unmirrored(more.GetHolds())...), append(out.Storms, more.GetStorms()...)
 	case *forestallpb.ListGroupSummariesResponse:
 		r, _ := proto.Clone(req).(*forestallpb.ListGroupSummariesRequest)
-		last := r.Offset+int32(len(out.Groups)) >= out.Total
-		r.Offset = max(0, r.Offset-out.Total)
-		more := readLog(ctx, p, method, r, out)
-		out.Down, out.Degraded = out.Down+more.GetDown(), out.Degraded+more.GetDegraded()
-		if out.Total += more.GetTotal(); last {
-			out.Groups = append(out.Groups, more.GetGroups()...)
-		}
-		if size := int(r.GetPageSize()); size > 0 {
-			out.Groups = out.Groups[:min(size, len(out.Groups))]
+		for r.Offset, r.PageSize = 0, summariesPerRead; ; r.Offset += summariesPerRead {
+			more := readLog(ctx, p, method, r, out)
+			if out.Groups = append(out.Groups, more.GetGroups()...); r.Offset+summariesPerRead >= more.GetTotal() {
+				break
+			}
 		}
 	case *forestallpb.GetStatusResponse:
 		p.addStatus(out, readLog(ctx, p, method, req, out))
