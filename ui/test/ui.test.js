@@ -9,6 +9,7 @@ import { bin, run, startCluster, until } from "./cluster.js";
 import { browseFleet } from "./fleet.js";
 import { browseManyGroups } from "./overview.js";
 import { freeAddress, reserve } from "./ports.js";
+import { scaleAndStopService } from "./service.js";
 
 const shop = join(bin, "shop");
 const markup = '<img src=x onerror="alert(1)"> & <b>text</b>';
@@ -251,6 +252,8 @@ test("web UI against a real cluster", async (t) => {
     await see("guards passed", dialog());
     await inspect("action-rollout");
     await confirm("Rollout");
+    await ui.onFirstScreen(page.getByText("Rollout is at step"));
+    await ui.audit("group-rollout");
     await visit("Rollouts");
     await panel("Recent rollouts").getByRole("link", { name: "Rollout" }).click();
     await see("(canary)", panel("Canary comparison"));
@@ -296,6 +299,10 @@ test("web UI against a real cluster", async (t) => {
       await see("Succeeded", panel("Operations").getByRole("row", { name }).first());
     }
   });
+
+  await step("a service is scaled, stopped and started, and an edit keeps it stopped", () =>
+    scaleAndStopService({ ...ui, page }),
+  );
 
   await step("every page renders at both widths, and in the dark theme", async () => {
     for (const name of ["Overview", "Operations", "Rollouts", "Nodes", "Models", "Events"]) {

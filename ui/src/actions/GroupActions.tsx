@@ -7,12 +7,13 @@ import { once, useDrivers, useEnvironments } from "../api/queries";
 import { Hint, Loaded, Notice } from "../components/basics";
 import { Plan } from "../components/Plan";
 import { Reason } from "../components/Reason";
+import { specStops } from "../status";
 import { Action, Confirm, LinkedActions } from "./Action";
 import { ActionMenu } from "./ActionMenu";
 import { DeleteGroup } from "./DeleteGroup";
 import { DecisionFix } from "./fixes";
 import { SetHold } from "./holds";
-import { PowerVM } from "./vms";
+import { Scale, StartOrStop } from "./spec";
 
 interface Props {
   group: Message<"Group">;
@@ -36,9 +37,37 @@ export function GroupActions({ group }: Props) {
   const driver = useDrivers().data?.drivers?.find((d) => d.driver === group.spec?.driver);
   const standbys = !group.spec?.libvirt || group.spec.writer_policy === "multi";
   const away = group.resources?.some((r) => r.state === "Active" && r.environment !== group.spec?.home);
+  const { process, systemd, kind, writer_policy } = group.spec ?? {};
+  const service = !!process || (!!systemd && (kind !== "database" || writer_policy === "multi"));
+  const scale = process && writer_policy === "multi" && (
+    <Action name="Scale" subject={id}>
+      <Scale group={group} />
+    </Action>
+  );
+  const remove = (
+    <Action name="Delete" subject={id}>
+      <DeleteGroup id={id ?? ""} />
+    </Action>
+  );
+  const holds = (
+    <>
+      <SetHold mode="pause" scope="group" name={id} />
+      <SetHold mode="maintenance" scope="group" name={id} />
+    </>
+  );
+  if (service && specStops(group))
+    return (
+      <LinkedActions>
+        <StartOrStop group={group} />
+        <ActionMenu destructive={remove}>
+          {scale}
+          {holds}
+        </ActionMenu>
+      </LinkedActions>
+    );
   return (
     <LinkedActions>
-      {!standbys && <PowerVM group={group} />}
+      {!standbys && <StartOrStop group={group} />}
       {group.spec?.libvirt && (
         <Action name="Migrate" subject={id}>
           <Migrate group={group} />
@@ -58,11 +87,13 @@ export function GroupActions({ group }: Props) {
       )}
       <ActionMenu
         destructive={
-          <Action name="Delete" subject={id}>
-            <DeleteGroup id={id ?? ""} />
-          </Action>
+          <>
+            {service && <StartOrStop group={group} />}
+            {remove}
+          </>
         }
       >
+        {scale}
         <Action name="Failover" subject={id}>
           <Move group={group} kind="failover" mayLoseData={driver?.holds_data || group.spec?.kind === "database"}>
             {standbys
@@ -115,8 +146,7 @@ export function GroupActions({ group }: Props) {
             <Restore group={group} />
           </Action>
         )}
-        <SetHold mode="pause" scope="group" name={id} />
-        <SetHold mode="maintenance" scope="group" name={id} />
+        {holds}
       </ActionMenu>
     </LinkedActions>
   );

@@ -5,7 +5,7 @@ import type { Message } from "../api/client";
 import { Panel, Time } from "../components/basics";
 import { Plan } from "../components/Plan";
 import { signalName } from "../signals";
-import { groupStatus } from "../status";
+import { groupStatus, specStops } from "../status";
 
 interface Props {
   group: Message<"Group">;
@@ -13,9 +13,11 @@ interface Props {
   decision?: Message<"Decision">;
 }
 
-function condition(summary: Message<"GroupSummary">): string {
+function condition({ group, summary }: Props): string {
   const { instances, serving = 0, score, state } = summary;
-  if (!instances) return state === "deleting" ? "The group is being deleted" : "The spec stops this group";
+  if (group.deleting) return "The group is being deleted";
+  if (specStops(group)) return "The spec stops this group";
+  if (!instances) return `The group's state is ${state}`; // an older leader reports no counts
   if (serving === 0) return "No instance is serving";
   if (serving < instances) return `The group has only ${serving} of its ${instances} instances`;
   if (summary.fault) return "An instance is unhealthy";
@@ -45,11 +47,11 @@ function response({ group, summary, decision }: Props): string {
 
 /** One sentence from the current state. A decision's text is as old as the decision, so it is collapsed and dated. */
 export function Explanation(props: Props) {
-  const { group, summary, decision } = props;
+  const { group, decision } = props;
   return (
     <Panel title="Explanation">
       <Text>
-        {condition(summary)}
+        {condition(props)}
         {response(props)}.
       </Text>
       <DecisionFix group={group} decision={decision} />

@@ -1,4 +1,4 @@
-import { Button, Stack, Text } from "@mantine/core";
+import { Button, Group, Stack, Text } from "@mantine/core";
 import { Link } from "wouter";
 import { AlertFix, DecisionFix, ProtectionFix } from "../actions/fixes";
 import { GroupActions } from "../actions/GroupActions";
@@ -41,8 +41,10 @@ export default function GroupPage({ id }: { id: string }) {
   const policy = { ...useDrivers().data?.default_policy, ...query.data?.group?.spec?.policy };
   const mayEdit = useHasRole("operator");
   const latest = query.data?.group?.operation ?? operations[0]?.id;
+  const running = operations.find((op) => op.id === latest && (op.state === "running" || op.state === "undoing"));
   const summary = summarize(query.data?.group ?? {}, policy);
   const failed = summary.state === "Failed";
+  const stopped = groupStatus(summary) === "Stopped";
   const alerts = status?.alert_list?.filter(
     (a) => a.group === id && (a.severity === "critical" || shownWarnings.includes(a.name)),
   );
@@ -101,6 +103,17 @@ export default function GroupPage({ id }: { id: string }) {
                 <OperationActions operation={op} />
               </Notice>
             ))}
+          {running && (
+            <Notice tone="info">
+              <Group justify="space-between" gap="xs">
+                <Text>
+                  <OperationLink operation={running} />{" "}
+                  {running.state === "undoing" ? "is rolling back" : `is at step ${running.step}`}
+                </Text>
+                <OperationActions operation={running} />
+              </Group>
+            </Notice>
+          )}
           <Holds holds={status?.holds?.filter((hold) => affects(hold, group))} />
           {group.stale && (
             <Notice tone="warn" title="This state is stale">
@@ -118,8 +131,8 @@ export default function GroupPage({ id }: { id: string }) {
             <Stack>
               <Instances group={group} policy={policy} />
               {/* After an instance has failed, its probes and logs matter more than the prediction. */}
-              {!failed && <Risk group={group} policy={policy} operations={operations} />}
-              <Probes group={id} />
+              {!failed && !stopped && <Risk group={group} policy={policy} operations={operations} />}
+              {!stopped && <Probes group={id} />}
               <Logs group={id} resources={group.resources} />
               {failed && <Risk group={group} policy={policy} operations={operations} />}
               <Remedies group={group} />

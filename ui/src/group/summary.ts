@@ -1,22 +1,18 @@
 import type { Message } from "../api/client";
-import { isActive, isDown } from "../status";
+import { isActive, specStops } from "../status";
 import { standbyThresholds } from "./thresholds";
 
-/** Derives from a group what ListGroupSummaries reports about it, so that both pages show the same status. */
+/** Returns a group in the form of its row in the overview, so that both pages show the same status. */
 export function summarize(group: Message<"Group">, policy: Message<"Policy">): Message<"GroupSummary"> {
-  const { spec, state, resources = [], scores = [] } = group;
+  const { spec, state, instances, serving = 0, fault, resources = [], scores = [] } = group;
   if (group.deleting) return { state: "deleting" };
-  if (state === "Stopped" || spec?.libvirt?.state === "stopped") return { state };
+  if (specStops(group)) return { state: "Stopped", serving };
   const active = resources.filter(isActive);
-  const worst =
-    (active.length > 0 ? active : resources).findLast((r) => r.state === "Failed") ??
-    active.findLast((r) => r.state === "Degraded");
-  const lost = active.length === 0 && group.route?.endpoints ? "no instance is active" : undefined;
   return {
     state,
-    instances: spec?.instances ?? 1,
-    serving: active.filter((r) => !isDown(r)).length,
-    fault: worst ? `${worst.id}: ${worst.reason ?? `health is ${worst.health}`}` : lost,
+    instances,
+    serving,
+    fault,
     score: scores
       .filter((s) => active.some((r) => r.id === s.resource))
       .sort((a, b) => (b.percent ?? 0) - (a.percent ?? 0))[0],

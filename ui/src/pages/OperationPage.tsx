@@ -63,8 +63,8 @@ function Comparison({ operation, waiting }: { operation: Message<"Operation">; w
     [destination, canary ? "canary" : "destination"],
     [baseline, "baseline"],
   ]);
-  const verdict =
-    operation.error ?? waiting ?? operation.steps?.findLast((step) => step.message?.startsWith("pass: "))?.message;
+  const analyzed = operation.steps?.findLast((step) => step.ended && /^(ramp|mirror)/.test(step.name ?? ""));
+  const verdict = operation.error ?? waiting ?? analyzed?.message;
   return (
     <Panel title={canary ? "Canary comparison" : "Source and destination"}>
       {canary && (
