@@ -27,6 +27,11 @@ export async function browseManyGroups(ui) {
     { id: "shop", state: "Failed", serving: 0, fault },
     { state: "Failed", serving: 2, fault: "service-1-2: the process exited with status 137" },
     { serving: 1 },
+    {
+      state: "Degraded",
+      fault: "service-3-1: an outdated forecast",
+      score: { resource: "service-3-1", percent: 70, to_failure: {}, why: [{ reason: "memory is full in 2m" }] },
+    },
     { score: { percent: 55, why: [{ signal: "probe.page.failures.forecast" }] } },
   ];
   const groups = Array.from({ length: 200 }, (_, i) => ({
@@ -39,7 +44,13 @@ export async function browseManyGroups(ui) {
     serving: 3,
     ...trouble[i],
   }));
-  const active = [2, 3, 4].map((n) => ({ ...group.resources[0], id: `shop-${n}`, state: "Active" }));
+  const active = [2, 3, 4].map((n) => ({
+    ...group.resources[0],
+    id: `shop-${n}`,
+    state: "Active",
+    artifact: `v${n}`,
+    restarts: n,
+  }));
   const responses = {
     status: () => ({
       ...status,
@@ -50,13 +61,14 @@ export async function browseManyGroups(ui) {
       groups: groups.slice(0, Number(query.get("page_size"))),
       total: 200,
       down: 1,
-      degraded: 2,
+      degraded: 3,
     }),
     "groups/shop": () => ({
       group: {
         ...group,
         state: "Active",
-        spec: { ...group.spec, instances: 3 },
+        instances: 3,
+        serving: 3,
         resources: [{ ...group.resources[0], role: "none", state: "quarantine" }, ...active],
         route: { endpoints: active.map(({ id }) => ({ resource: id, weight: 100 })) },
       },
@@ -72,9 +84,14 @@ export async function browseManyGroups(ui) {
   await see('Probe "page" failures, trend');
   await see("2 of 3");
   const statuses = await panel("Groups by risk").locator(".status").allInnerTexts();
-  assert.deepEqual(statuses.slice(0, 5), ["Down", "Degraded", "Degraded", "At risk", "Healthy"]);
+  assert.deepEqual(statuses.slice(0, 6), ["Down", "Degraded", "Degraded", "Degraded", "At risk", "Healthy"]);
+  assert.match(await panel("Groups by risk").innerText(), /service-3-1: memory is full in 2m/);
+  await ui.resize(phone);
+  await ui.onFirstScreen(ui.link("service-3", panel("Groups by risk")));
   await findFailingGroup(ui, "shop", fault);
 
+  await see("3 of 3 serving");
+  for (const text of ["Release v2", "Recent restarts: 2"]) await see(text, panel("Instances"));
   await see("33%", panel("Traffic"));
   await see("Quarantine", panel("Instances").getByRole("row").last());
   await see("All active instances are healthy", panel("Explanation"));

@@ -10,7 +10,10 @@ const sections: Record<string, [string, ...string[]]> = {
   Security: ["security"],
 };
 
-const usePage = () => useLocation()[0].split("/")[1] ?? "";
+function usePage() {
+  const page = useLocation()[0].split("/")[1] ?? "";
+  return page === "groups" ? "" : page; // the overview is the list of groups
+}
 
 export function Sections() {
   const current = usePage();

@@ -119,7 +119,9 @@ export function Page({ title, badges, actions, children }: SectionProps & { badg
           <Title style={{ overflowWrap: "anywhere" }}>{title}</Title>
           {badges}
         </Group>
-        <Group gap="xs">{actions}</Group>
+        <Group gap="xs" className="page-actions">
+          {actions}
+        </Group>
       </Group>
       {children}
     </Stack>

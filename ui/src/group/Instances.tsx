@@ -69,6 +69,12 @@ export function Instances({ group, policy }: { group: Message<"Group">; policy: 
 function Details({ resource: r }: { resource: Message<"Resource"> }) {
   return (
     <>
+      {r.artifact && (
+        <Text size="xs" c="dimmed" style={{ overflowWrap: "anywhere" }}>
+          Release {r.artifact}
+        </Text>
+      )}
+      {r.restarts && <Text size="xs">Recent restarts: {r.restarts}</Text>}
       {r.standby && <StandbyOptions {...r.standby} />}
       {r.diverged && <Text>Its data is from before a restore, so it cannot be promoted.</Text>}
       {r.lagging && <Text>Its lag exceeds the failover limit.</Text>}

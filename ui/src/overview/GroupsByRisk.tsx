@@ -1,4 +1,4 @@
-import { Checkbox, Group, Text, TextInput } from "@mantine/core";
+import { Checkbox, Group, Stack, Text, TextInput } from "@mantine/core";
 import type { Message } from "../api/client";
 import { useSummaries } from "../api/queries";
 import { GroupLink, Hint, Loaded, NodeLinks, Panel, Status, statusLabel, useParam } from "../components/basics";
@@ -14,6 +14,8 @@ export function GroupsByRisk() {
   const [order, setOrder] = useParam("order");
   const offset = Number(skip) || 0;
   const query = useSummaries({ search, unprotected: !!unprotected, order_by: order, offset, page_size: pageSize });
+  // A phone shows the score, protection and nodes only if the list is sorted or filtered by one of them.
+  const brief = !unprotected && !/score|protection|node/.test(order);
   const filters = (
     <Group>
       <Checkbox
@@ -42,7 +44,7 @@ export function GroupsByRisk() {
     <Panel title="Groups by risk" actions={filters}>
       <Loaded query={query}>
         {({ groups, total = 0 }) => (
-          <>
+          <Stack gap="sm" className={brief ? "brief-groups" : undefined}>
             <DataTable
               name="Groups"
               server={{
@@ -70,7 +72,7 @@ export function GroupsByRisk() {
                 Group: (g) => (
                   <>
                     <GroupLink id={g.id} />
-                    <Text size="xs" c="dimmed" className="nowrap">
+                    <Text size="xs" c="dimmed" className="nowrap" visibleFrom="sm">
                       {g.driver} · {g.autonomy}
                     </Text>
                   </>
@@ -99,7 +101,7 @@ export function GroupsByRisk() {
               }}
             />
             <Pager offset={offset} total={total} onChange={(next) => setSkip(String(next))} />
-          </>
+          </Stack>
         )}
       </Loaded>
     </Panel>

@@ -16,8 +16,8 @@ function Total({ name, value, tone, href, of }: TotalProps) {
   const Tile = href.startsWith("#") ? "a" : Link;
   return (
     <Tile href={href} className={`total ${value && tone ? `tone-${tone}` : "neutral"}`}>
-      <Text>{name}</Text>
-      <Text fz={24} fw={700}>
+      <Text className="total-name">{name}</Text>
+      <Text fz={24} lh={1.2} fw={700}>
         {value ?? "–"}
         {of !== undefined && (
           <Text span size="sm" fz="sm" fw={400}>
