@@ -57,6 +57,7 @@ global: {scrape_interval: 1s}
 
 	t.Log(s.await(`shop-1 +e1 +app.sessions +75 % .*\(in 5d\) .* 10d\n`, s.output("forestall forecast")))
 	s.await(`"series":"app.sessions"`, s.query(`abs(forestall_forecast_limit_timestamp_seconds{group="shop"} - time() - 5 * 86400) < 43200`))
+	s.checkDashboard(true)
 	for _, node := range []string{"e1", "w1"} { // w1 runs on the same machine, which it finds by its host name
 		s.await(`seeded from Prometheus: .*host.disk.used since .*host.inodes.used since .*host.memory.used since`, s.output("forestall node describe "+node))
 		s.await(`\(host\) +`+node+` .* 3d\n`, forecast)

@@ -9,6 +9,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -51,7 +52,7 @@ alerting: {alertmanagers: [{static_configs: [{targets: [%q]}]}]}
 }
 
 // apply starts a group on e1, with a standby on w1.
-func (s *site) apply(id, switchover, monitoring string) {
+func (s *site) apply(id, switchover, sections string) {
 	s.write("group.yaml", fmt.Sprintf(`schema: forestall.group/v1
 id: %s
 kind: service
@@ -63,7 +64,7 @@ process: {command: [%s/shop, serve, --listen, "${address}", --data, "${data}"]}
 metrics: {path: /metrics, requests: shop_requests_total}
 standbys: [{when: {always: true}, environment: west}]
 policy: {autonomy: auto, autonomy_for: {switchover: %s}, drill_age: 0s, canary: {soak: 1s}, ramp: {soak: 1s}}
-%s`, id, s.dir, switchover, monitoring))
+%s`, id, s.dir, switchover, sections))
 	s.run("forestall group apply -f group.yaml")
 	s.await(`protection +protected`, s.output("forestall group describe "+id))
 }
@@ -75,7 +76,10 @@ func TestMonitoringGuideExamples(t *testing.T) {
 	s := newSite(t, 1)
 	// Prometheus returns a sample for five minutes, with the time of the query.
 	exporter := s.startMonitoring("1s", fmt.Sprint(sessions, "1000 ", time.Now().Add(-100*time.Second).UnixMilli()))
-	s.apply("shop", "recommend", strings.Replace(s.example("monitoring:"), "limit: 500", "limit: 500, max_age: 5s", 1))
+	listen := s.freeAddress()
+	route := fmt.Sprintf("listen: {address: %q, protocol: http, nodes: [w1]}\n", listen)
+	s.apply("shop", "recommend", route+strings.Replace(s.example("monitoring:"), "limit: 500", "limit: 500, max_age: 5s", 1))
+	s.start("clients", s.dir+"/shop", "load", "--target", listen, "--rate", "5")
 	// Strip the reason and the evidence table from the output, because they also show past
 	// evidence.
 	instance := s.output("forestall resource describe shop-1 | sed '/^reason/d; /^evidence/,/^$/d'")
@@ -106,7 +110,7 @@ func TestMonitoringGuideExamples(t *testing.T) {
 	t.Log(s.await(`alert RAIDDegraded is firing: "md0 lost a disk"`, instance))
 	s.await(`set otlp in its agent's configuration`, s.output("forestall resource describe shop-2"), "RAIDDegraded", "at its limit")
 	s.await(`"alertname":"Recommendation","forestall_cluster":"prod","group":"shop"`, s.alerts())
-	s.checkDashboard()
+	s.checkDashboard(false)
 
 	t.Log("a resolved alert and a removed series stop counting")
 	exporter.fix("")
@@ -127,9 +131,9 @@ func TestMonitoringGuideExamples(t *testing.T) {
 	s.await(`query Prometheus at `+s.prometheus, instance, "at its limit")
 }
 
-// checkDashboard requires data from each of the dashboard's queries. The site has no clients and no
-// growing series, so the queries for traffic and forecasts only have to be valid.
-func (s *site) checkDashboard() {
+// checkDashboard requires data from the dashboard's forecast queries, or else from all its other
+// queries.
+func (s *site) checkDashboard(forecasts bool) {
 	var dashboard struct {
 		Panels     []struct{ Targets []struct{ Expr string } }
 		Templating struct {
@@ -150,13 +154,11 @@ func (s *site) checkDashboard() {
 			queries = append(queries, regexp.MustCompile(`label_values\((.*), (\w+)\)`).ReplaceAllString(variable.Query, `count by ($2) ($1) unless vector(0)`))
 		}
 	}
-	if len(queries) < 10 {
+	queries = slices.DeleteFunc(queries, func(q string) bool { return strings.Contains(q, "forestall_forecast_") != forecasts })
+	if len(queries) < 2 || !forecasts && len(queries) < 10 {
 		s.Errorf("the dashboard has only %d queries", len(queries))
 	}
 	for _, query := range queries {
-		if strings.Contains(query, "forestall_router_") || strings.Contains(query, "forestall_forecast_") {
-			query += " or vector(0)"
-		}
 		s.await(`"value":\[[\d.]+,"\d`, s.query(strings.NewReplacer("$job", "forestall", "$agents", "forestall-agents", "$group", ".*", "$__rate_interval", "5m").Replace(query)))
 	}
 }
