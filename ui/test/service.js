@@ -49,7 +49,7 @@ export async function scaleAndStopService({
   assert.equal((await stored()).state, undefined);
   await submit("Stop");
   await see("The spec stops this group", panel("Explanation"));
-  assert.match(await page.locator("h1 + .status").innerText(), /^Stopp(ed|ing)$/);
+  await page.locator("h1 + .status").filter({ hasText: "Stopped" }).waitFor();
   assert.equal(await button("Switchover").count(), 0);
   await inspect("group-stopped");
 

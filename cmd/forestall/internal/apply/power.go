@@ -96,11 +96,6 @@ func setState(ctx context.Context, env *cli.Env, c *client.Client, id, state str
 	return env.Show(r, func(w io.Writer) { fmt.Fprintf(w, "group %s: %s is now %s\n", id, field, state) })
 }
 
-// shouldBeStopped reports whether the spec of g asks for that.
-func shouldBeStopped(g *forestallpb.Group) bool {
-	return cmp.Or(g.GetSpec().GetState(), g.GetSpec().GetLibvirt().GetState()) == forestall.DesiredStopped
-}
-
 // stillRunning describes what a stop waits for, or returns "".
 func stillRunning(r *forestallpb.GetGroupResponse) string {
 	n := 0

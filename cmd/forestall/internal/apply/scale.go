@@ -67,7 +67,7 @@ func waitUntilScaled(ctx context.Context, env *cli.Env, c *client.Client, id str
 	return operation.AwaitGroups(ctx, env, []string{id}, env.WaitLimit, "not scaled", func(ctx context.Context, id string) (string, error) {
 		r, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: id})
 		g := r.GetGroup()
-		if err != nil || shouldBeStopped(g) {
+		if err != nil || query.SpecStops(g) {
 			return "", err
 		}
 		active := len(slices.DeleteFunc(slices.Clone(g.GetResources()), func(x *forestallpb.Resource) bool { return !query.IsActive(x) }))

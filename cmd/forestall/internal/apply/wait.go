@@ -16,6 +16,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/cmd/forestall/internal/operation"
+	"github.com/forestall/forestall/cmd/forestall/internal/query"
 	"github.com/forestall/forestall/cmd/forestall/internal/render"
 )
 
@@ -41,7 +42,7 @@ func waitUntilServed(ctx context.Context, env *cli.Env, c *client.Client, change
 			}
 		}
 		missing := unmetConditions(r, nodes)
-		if shouldBeStopped(r.GetGroup()) {
+		if query.SpecStops(r.GetGroup()) {
 			if missing = stillRunning(r); missing == "" || !blockedByAutonomy(r.GetDecision()) {
 				fmt.Fprint(env.Out, format.If(missing == "" && env.Output == "table", "group "+id+" is stopped\n"))
 				return missing, nil
