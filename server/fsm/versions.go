@@ -141,8 +141,9 @@ const (
 	RequestRouting FeatureVersion = 7
 	// ProvenRollouts fails a rollout that has become a failover to an unproven release.
 	ProvenRollouts FeatureVersion = 7
-	// Spreading lets the planner move a service's instances off a crowded host.
-	Spreading FeatureVersion = 7
+	// DeclaredInstances lets the planner move a service's instances off a crowded host, and remove surplus
+	// ones even if they have failed or its autonomy is not auto.
+	DeclaredInstances FeatureVersion = 7
 	// LostCommits enables NoteLostCommits (docs/adr/0150).
 	LostCommits FeatureVersion = 7
 	// PowerRecords enables SetPower (docs/adr/0328).

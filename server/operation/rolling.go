@@ -29,6 +29,9 @@ const (
 )
 
 func (r run) rollingRestart() Step {
+	if fsm.RemovesInstance(r.op) && r.src.Health == forestall.HealthFailed && r.othersServe() && r.s.Has(fsm.DeclaredInstances) {
+		return r.takeOutOfService(r.src)
+	}
 	action, id := fsm.RestartStep(r.op)
 	for _, m := range r.s.ResourcesOf(r.op.Group) {
 		if m.Claim == r.op.ID && m.Health == forestall.HealthFailed {
@@ -236,9 +239,14 @@ func (r run) drainMember(m forestall.Resource) Step {
 	case r.openConnections(m.ID) > 0 && r.since() < limit:
 		return wait("%d connections to %s are still open", r.openConnections(m.ID), m.ID)
 	case fsm.RemovesInstance(r.op):
-		return do(r.route(withoutEndpoint(r.g.Route, m.ID), r.g.Epoch), r.returnAs(m, m.Role), r.returnAs(m, forestall.RoleStandby), r.end())
+		return r.takeOutOfService(m)
 	}
 	return do(r.advance(memberStep("restart", m), "%s is drained%s", m.ID, r.cutByStop(m.ID)))
+}
+
+// takeOutOfService ends the removal of the surplus instance m.
+func (r run) takeOutOfService(m forestall.Resource) Step {
+	return do(r.route(withoutEndpoint(r.g.Route, m.ID), r.g.Epoch), r.returnAs(m, m.Role), r.returnAs(m, forestall.RoleStandby), r.end())
 }
 
 // restartTaskOf identifies the task that restarts op's current member. It stays the

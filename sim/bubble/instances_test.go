@@ -10,6 +10,8 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 	pb "github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/drivers/fake"
+	"github.com/forestall/forestall/server"
+	"github.com/forestall/forestall/server/fsm"
 )
 
 func (l *rolloutLab) edit(change func(*forestall.GroupSpec)) {
@@ -45,7 +47,7 @@ func TestScaleOutDoesNotWaitForAnOperatorsRepair(t *testing.T) {
 			withRolloutLab(t, layout{}, withAutonomy(autonomy), func(_ *testing.T, l *rolloutLab) {
 				l.world.Kill("east-3", l.instanceOn("east-3"))
 				time.Sleep(5 * time.Second)
-				l.edit(func(s *forestall.GroupSpec) { s.Instances = 5 })
+				l.scale(5)
 				l.Until(15*time.Second, "two more instances", func() bool { return len(l.serving()) == 4 })
 			})
 		})
@@ -58,7 +60,7 @@ func TestServiceScalesOutAwayFromHome(t *testing.T) {
 		l.alter(func() { l.named["east-3"].unpowered = 1 })
 		time.Sleep(time.Second)
 		l.awaitServing(time.Minute, 3, 3)
-		l.edit(func(s *forestall.GroupSpec) { s.Instances = 5 })
+		l.scale(5)
 		l.awaitServing(15*time.Second, 5, 5)
 	})
 }
@@ -67,7 +69,7 @@ func TestStandbyInTheLastSlotBecomesTheMissingInstance(t *testing.T) {
 	withRolloutLab(t, layout{slotsOf: oneFreeSlot()}, nil, func(_ *testing.T, l *rolloutLab) {
 		l.Order(&pb.StartOperationRequest{Kind: "pre-provision", Group: "shop", Environment: "east", Reason: "test"})
 		time.Sleep(10 * time.Second)
-		l.edit(func(s *forestall.GroupSpec) { s.Instances = 4 })
+		l.scale(4)
 		l.awaitServing(15*time.Second, 4, 3)
 	})
 }
@@ -115,5 +117,39 @@ func TestInstancesDoNotReturnToTheHostOnWhichOneFailed(t *testing.T) {
 		l.world.Kill("east-3", id)
 		l.awaitServing(3*time.Minute, 3, 2)
 		l.wantNoChange(time.Minute)
+	})
+}
+
+func TestScaleInRemovesTheBrokenInstanceWithoutAnOperator(t *testing.T) {
+	t.Parallel()
+	for name, fault := range map[string]func(*rolloutLab){
+		"crash":     func(l *rolloutLab) { l.world.Kill("east-2", l.instanceOn("east-2")) },
+		"lost host": func(l *rolloutLab) { l.alter(func() { l.named["east-2"].unpowered = 1 }) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withRolloutLab(t, layout{}, withAutonomy(forestall.Recommend), func(_ *testing.T, l *rolloutLab) {
+				fault(l)
+				time.Sleep(15 * time.Second)
+				for _, n := range []int{2, 1} {
+					l.scale(n)
+					l.Until(15*time.Second, "the removal", func() bool { return len(l.Group("shop").Route.Endpoints) == n && len(l.serving()) == n })
+				}
+			})
+		})
+	}
+}
+
+func TestUpgradeDoesNotRemoveASurplusThatAwaitsAnOperator(t *testing.T) {
+	newest := fsm.DeclaredInstances - 1
+	withRolloutLab(t, layout{serverParts: func(p *server.Parts) { p.Newest = newest }}, withAutonomy(forestall.Recommend), func(_ *testing.T, l *rolloutLab) {
+		l.scale(2)
+		newest = fsm.Newest
+		l.must(l.Servers[0].Stop())
+		l.Servers[0].Start()
+		l.wantNoChange(20 * time.Second)
+		if changes := Call(l.Cluster, l.API.RaiseFeatureVersion, &pb.RaiseFeatureVersionRequest{}); !strings.Contains(changes.String(), "reduced to the 2") {
+			l.t.Errorf("the change is not listed: %v", changes)
+		}
+		l.awaitServing(30*time.Second, 2, 2)
 	})
 }

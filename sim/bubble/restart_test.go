@@ -161,7 +161,7 @@ func TestRollingRestartRemovesSurplusInstances(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c, s := Up(t, Config{}), spec("db")
-		s.Instances, s.Policy.Autonomy = 3, forestall.Recommend
+		s.Instances, s.Policy.AutonomyFor = 3, map[forestall.OperationKind]forestall.Autonomy{forestall.Rollout: forestall.Recommend}
 		c.Apply(s)
 		c.Until(2*time.Minute, "three instances", func() bool { return len(c.Group("db").Route.Endpoints) == 3 && c.Group("db").Operation == "" })
 		s.Instances = 2

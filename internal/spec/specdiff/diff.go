@@ -26,7 +26,7 @@ func Changes(from, to forestall.GroupSpec) []Change {
 		switch {
 		case c.Field == "instances" && (to.Instances > from.Instances || to.Capabilities().FixedMembers):
 			changes[i].Effect = Live
-		case c.Field == "instances" && to.RollsOutChanges() && cmp.Or(to.Policy.AutonomyFor[forestall.Rollout], to.Policy.Autonomy) == forestall.Auto:
+		case c.Field == "instances" && to.RollsOutChanges() && removesSurplus(to.Policy):
 			changes[i].Effect = Reload // pending if the instances have local data
 		case c.Effect == Restart && strings.HasPrefix(c.Field, "process.") && from.RollsOutChanges() && RollsOutAutomatically(to):
 			changes[i].Effect = Rollout
@@ -143,4 +143,10 @@ func format(v reflect.Value) string {
 	default:
 		return fmt.Sprint(x)
 	}
+}
+
+// removesSurplus reports whether a lower instance count takes effect without a restart.
+func removesSurplus(p forestall.Policy) bool {
+	own := p.AutonomyFor[forestall.Rollout]
+	return own == forestall.Auto || own == "" && p.Autonomy != forestall.Observe
 }

@@ -34,7 +34,8 @@ var redefinitions = []struct {
 	describe func(fsm.State, forestall.GroupSpec) (effect, remedy string)
 }{
 	{fsm.Topologies, "standbys", permanentRules},
-	{fsm.GroupRollouts, "instances", surplusInstances},
+	{fsm.GroupRollouts, "instances", surplusUnderAuto},
+	{fsm.DeclaredInstances, "instances", surplusWithoutAuto},
 }
 
 func permanentRules(_ fsm.State, spec forestall.GroupSpec) (effect, remedy string) {
@@ -46,11 +47,19 @@ func permanentRules(_ fsm.State, spec forestall.GroupSpec) (effect, remedy strin
 		"remove when.always from the rules that are only fallbacks"
 }
 
-func surplusInstances(s fsm.State, spec forestall.GroupSpec) (effect, remedy string) {
+func surplusUnderAuto(s fsm.State, spec forestall.GroupSpec) (effect, remedy string) {
+	return surplusInstances(s, spec, cmp.Or(spec.Policy.AutonomyFor[forestall.Rollout], spec.Policy.Autonomy) == forestall.Auto)
+}
+
+func surplusWithoutAuto(s fsm.State, spec forestall.GroupSpec) (effect, remedy string) {
+	p := spec.Policy
+	return surplusInstances(s, spec, p.AutonomyFor[forestall.Rollout] == "" && (p.Autonomy == forestall.Recommend || p.Autonomy == forestall.Approve))
+}
+
+func surplusInstances(s fsm.State, spec forestall.GroupSpec, removed bool) (effect, remedy string) {
 	steady := func(r forestall.Resource) bool { return r.IsActive() && r.Claim == "" }
 	active := len(slices.DeleteFunc(s.ResourcesOf(spec.ID), func(r forestall.Resource) bool { return !steady(r) }))
-	autonomy := cmp.Or(spec.Policy.AutonomyFor[forestall.Rollout], spec.Policy.Autonomy)
-	if active <= spec.Instances || !spec.RollsOutChanges() || autonomy != forestall.Auto {
+	if active <= spec.Instances || !spec.RollsOutChanges() || !removed {
 		return "", ""
 	}
 	return fmt.Sprintf("its %d active instances are automatically reduced to the %d of its spec", active, spec.Instances),

@@ -62,7 +62,7 @@ func setInstances(spec *forestallpb.GroupSpec, n int32) error {
 }
 
 // waitUntilScaled waits until the declared number of instances is active, whatever their health. It waits
-// for the removal of surplus instances only if plan begins it.
+// for the removal of surplus instances only if the planner is at work, or plan begins it.
 func waitUntilScaled(ctx context.Context, env *cli.Env, c *client.Client, id string, plan *forestallpb.Decision) error {
 	return operation.AwaitGroups(ctx, env, []string{id}, env.WaitLimit, "not scaled", func(ctx context.Context, id string) (string, error) {
 		r, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: id})
@@ -76,7 +76,7 @@ func waitUntilScaled(ctx context.Context, env *cli.Env, c *client.Client, id str
 			return "", cli.WithHint(cli.Refusal("group "+id+" has autonomy observe, so nothing is started"), "raise policy.autonomy")
 		case active < declared:
 			return fmt.Sprintf("%d of %d instances Active; %s", active, declared, currentActivity(r)), nil
-		case active > declared && plan.GetClass() == classScaleIn:
+		case active > declared && (plan.GetClass() == classScaleIn || removesInstance(r) || g.GetOperation() != ""):
 			return format.Count(active-declared, "instance") + " left to remove; " + currentActivity(r), nil
 		case env.Output == "table":
 			fmt.Fprintf(env.Out, "group %s has %s\n", id, format.Count(active, "active instance"))

@@ -238,7 +238,7 @@ func (c *Totals) GroupSnapshot(g forestall.Group, more ...forestall.EnvironmentI
 		in.Status.Artifact, in.Status.Revision, in.Status.Pending = g.Spec.Process.Artifact, g.Revisions.Stable, policy.PendingVersion(c.State, g)
 		_, assumed := c.State.Assumed(g.Spec.ID)
 		in.Status.RollsOut = !assumed && c.State.Has(fsm.GroupRollouts) && g.Spec.RollsOutChanges()
-		in.Status.Spreads = in.Status.RollsOut && c.State.Has(fsm.Spreading)
+		in.Status.Adjusts = in.Status.RollsOut && c.State.Has(fsm.DeclaredInstances)
 	}
 	in.Status.FreshStart, in.Status.Worker = fsm.FreshStart(g.Spec), g.Spec.IsWorker()
 	if g.Recovery != nil {

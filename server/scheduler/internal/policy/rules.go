@@ -7,14 +7,14 @@ import (
 
 // blockedByOperation reports whether the planner must wait for the group's running operation.
 // An operation normally handles a failure of its source itself, unless a repair may preempt it
-// (see YieldsTo). A drill is preempted by any failure, risk or repair. A missing instance waits
+// (see YieldsTo). A drill is preempted by any failure, risk or repair. Scaling waits
 // for neither a drill nor an approval.
 func blockedByOperation(k *situation.Group) bool {
 	op := k.In.Status.Operation
 	switch {
 	case op == nil, op.Kind == forestall.Remedy, k.FailedBesideRollout(op): // for a remedy, see awaitsCommand
 		return false
-	case needsInstance(k) && starts(k, addInstance(k)):
+	case needsInstance(k) && starts(k, addInstance(k)), hasSurplusInstance(k) && starts(k, removeInstance(k)):
 		return false
 	case op.Kind == forestall.Drill:
 		return k.Source != nil && !k.Failed() && !k.Impaired() && !k.AtRisk() && rejoinCandidate(k) == nil && len(k.FailedStandbys)+len(k.Unready) == 0

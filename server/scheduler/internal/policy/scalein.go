@@ -13,36 +13,39 @@ import (
 // These rules remove instances without local data: after instances was lowered, and to free a slot or
 // a fixed port.
 
-// spareInstance returns the active instance that the group needs least, or nil if none may be removed
-// automatically.
+// spareInstance returns the active instance that the group needs least, or nil if none may be removed: while
+// none works, or one that has not failed is not reporting, or one has local data.
 func spareInstance(k *situation.Group) *situation.Member {
-	if !k.In.Status.RollsOut || len(k.Active) < 2 || k.Autonomy(situation.Proposal{Kind: forestall.Rollout}) != forestall.Auto || k.MoveDue() {
+	failed := func(m *situation.Member) bool { return m.Health == forestall.HealthFailed }
+	works := func(m *situation.Member) bool { return !failed(m) && k.Condition(m).Ready }
+	if !k.In.Status.RollsOut || len(k.Active) < 2 || k.Failed() && !k.In.Status.Adjusts || !k.Failed() && k.MoveDue() || !slices.ContainsFunc(k.Active, works) {
 		return nil
 	}
 	sharing := map[forestall.NodeID]int{}
 	for _, m := range k.Active {
-		if sharing[m.Node]++; !k.AgentAvailable(m) || !m.Seen.DataEmpty || !m.Seen.Ready {
+		if sharing[m.Node]++; k.AgentAvailable(m) && !m.Seen.DataEmpty || !k.AgentAvailable(m) && !failed(m) {
 			return nil
 		}
 	}
-	atHome := func(m *situation.Member) bool { return m.Environment == k.In.Spec.Home }
 	return slices.MinFunc(k.Active, func(a, b *situation.Member) int {
-		return cmp.Or(situation.TrueLast(a.Health == forestall.Healthy, b.Health == forestall.Healthy), situation.TrueLast(atHome(a), atHome(b)),
-			sharing[b.Node]-sharing[a.Node], b.PhaseSince.Compare(a.PhaseSince))
+		return cmp.Or(situation.TrueLast(!failed(a), !failed(b)), situation.TrueLast(works(a), works(b)), situation.TrueLast(a.Health == forestall.Healthy, b.Health == forestall.Healthy),
+			situation.TrueLast(k.AtHome(a), k.AtHome(b)), sharing[b.Node]-sharing[a.Node], b.PhaseSince.Compare(a.PhaseSince))
 	})
 }
 
 func hasSurplusInstance(k *situation.Group) bool {
-	return len(k.Active) > k.In.Spec.Instances && spareInstance(k) != nil
+	return len(k.Active) > k.In.Spec.Instances && spareInstance(k) != nil && k.Autonomy(removeInstance(k)) == forestall.Auto
 }
 
-// removeInstance proposes the operation that fsm.RemovesInstance describes.
+// removeInstance proposes the operation that fsm.RemovesInstance describes. A lower count in the spec is the
+// operator's consent, unless policy.autonomy_for.rollout withholds it.
 func removeInstance(k *situation.Group) situation.Proposal {
-	why := "every host uses process.port, and the rollout of the changed spec needs a free one"
+	p := situation.Proposal{Act: true, Kind: forestall.RollingRestart, Source: spareInstance(k), Why: "every host uses process.port, and the rollout of the changed spec needs a free one"}
 	if len(k.Active) > k.In.Spec.Instances {
-		why = fmt.Sprintf("%d instances are active, and the spec has %d", len(k.Active), k.In.Spec.Instances)
+		p.Why = fmt.Sprintf("%d instances are active, and the spec has %d", len(k.Active), k.In.Spec.Instances)
+		p.Consented = k.In.Status.Adjusts && k.Policy.AutonomyFor[forestall.Rollout] == ""
 	}
-	return situation.Proposal{Act: true, Kind: forestall.RollingRestart, Source: spareInstance(k), Why: why}
+	return p
 }
 
 // startsRollout reports whether the rollout of a changed spec can start now, without an approval.

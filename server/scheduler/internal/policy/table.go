@@ -113,6 +113,7 @@ var table = []rule{
 
 	// The declared instances.
 	{"place", created, yields, needsInstance, addInstance, "Starts a missing instance, whatever the health of the others."},
+	{"scale-in", services, yields, hasSurplusInstance, removeInstance, "Removes a surplus instance: the least healthy one, or else one on the most crowded host."},
 	{"unlisted", listed, yields, allMembersChanged, removeUnlisted, "Removes the old members after the spec has replaced all of them."},
 	{"adopt", listed, yields, adoptionDue, adoptMember, "Adopts a listed member, or makes it a standby again."},
 
@@ -130,7 +131,6 @@ var table = []rule{
 	{"go-along", every, yields, exists(departingGroup), moveWithUnit, "Moves first, or adds a standby, for a dependent group that is about to move."},
 	{"rejoin", created, yields, unlessMoveDue(exists(rejoinCandidate)), rejoin, "Makes a former primary or an unready standby replicate again."},
 	{"quarantine-in-the-way", every, yields, unlessMoveDue(exists(slotBlocker)), makeRoom, "Removes a quarantined instance whose slot or port is needed."},
-	{"scale-in", services, yields, hasSurplusInstance, removeInstance, "Removes a surplus instance from the most crowded host."},
 	{ClassSpecChanged, services, yields, specChanged, rollOutSpec, "Rolls out a changed process configuration."},
 	{"free-port", services, yields, rolloutNeedsPort, removeInstance, "Removes one instance, so that this rollout gets a free port."},
 	{"floor", created, yields, unlessMoveDue(needsPermanentStandby), keepFloor, "Adds a missing permanent standby."},

@@ -178,8 +178,8 @@ type Status struct {
 
 	// RollsOut is true if the planner may replace and remove working instances.
 	RollsOut bool `json:"rolls_out,omitempty"`
-	// Spreads is true if it may also move them to other hosts.
-	Spreads bool `json:"spreads,omitempty"`
+	// Adjusts is true if fsm.DeclaredInstances applies too.
+	Adjusts bool `json:"adjusts,omitempty"`
 
 	Worker bool `json:"worker,omitempty"` // see forestall.GroupSpec.IsWorker
 
