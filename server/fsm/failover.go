@@ -44,7 +44,8 @@ func InterruptsUpkeep(old, next forestall.Operation) bool {
 // operation. It leaves every resource in a phase that o or the planner continues from.
 func (t *tx) preempt(g *forestall.Group, o forestall.Operation) forestall.Operation {
 	old, ok := t.Operation(g.Operation)
-	preempts := Preempts(writerPolicy(*g), old, o) || t.Has(ConcurrentRecovery) && InterruptsUpkeep(old, o)
+	preempts := Preempts(writerPolicy(*g), old, o) || t.Has(ConcurrentRecovery) && InterruptsUpkeep(old, o) ||
+		o.Progress != nil && o.RequestedBy != ActorPlanner && t.YieldsToRollout(old)
 	if !ok || !t.Has(Availability) || g.Deleting || o.State != forestall.Running || !preempts {
 		return forestall.Operation{}
 	}

@@ -171,6 +171,10 @@ func (t *tx) claimAll(g forestall.Group, o forestall.Operation) error {
 			continue
 		case r.Claim != "":
 			return refusef("guard claim: %s %s is claimed by operation %s", part.name, r.ID, r.Claim)
+		case r.ID == o.Source && o.Progress != nil && r.IsActive() && t.NeedsRescue(g):
+			if needsConsent(o) {
+				return refusef("guard source: no instance works, so the new release would get all traffic at once; omit --approve and --gate")
+			}
 		case part.need.matches == nil || !part.need.matches(r):
 			return refusef("guard %s: %s is %s/%s/%s, and a %s needs %s", part.name, r.ID, r.Role, r.Health, r.Phase, o.Kind, part.need.description)
 		case part.name == "destination" && t.holdDownBlocksClaim(o, r):

@@ -122,7 +122,7 @@ func (t *tx) endRound(g *forestall.Group, o forestall.Operation, c EndOperation)
 	}
 	p := t.counted(o.Group, *o.Progress)
 	p.Round++
-	p.Proven = p.Proven || c.State == forestall.Succeeded && (!o.Escalated || len(o.Rollout.Steps) == 1)
+	p.Proven = p.Proven || c.State == forestall.Succeeded && (!o.Escalated || len(o.Rollout.Steps) == 1 || t.rescuing(o))
 	o.Progress = p
 	left := slices.ContainsFunc(t.ResourcesOf(o.Group), p.Replaces)
 	if left || p.Proven || p.Reverting != "" { // otherwise it ends as a failover to an unproven release

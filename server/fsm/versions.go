@@ -144,6 +144,8 @@ const (
 	// DeclaredInstances lets the planner move a service's instances off a crowded host, and remove surplus
 	// ones even if they have failed or its autonomy is not auto.
 	DeclaredInstances FeatureVersion = 7
+	// RescueRollouts lets an operator roll out a release to a service that has failed.
+	RescueRollouts FeatureVersion = 7
 	// LostCommits enables NoteLostCommits (docs/adr/0150).
 	LostCommits FeatureVersion = 7
 	// PowerRecords enables SetPower (docs/adr/0328).

@@ -41,7 +41,7 @@ func (r run) rollout() Step {
 		return r.abort("the new release failed: %s", r.dst.Reason)
 	case r.src.Health == forestall.HealthFailed && r.dst.IsActive():
 		return r.escalate()
-	case r.src.Health == forestall.HealthFailed && (r.op.Progress == nil || !r.othersServe()):
+	case r.src.Health == forestall.HealthFailed && (r.op.Progress == nil || !r.othersServe()) && !r.rescues(r.src):
 		return r.abort("%s failed before it could be replaced: %s", r.src.ID, r.src.Reason)
 	}
 	baseline := r.manageBaseline()

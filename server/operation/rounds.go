@@ -75,7 +75,9 @@ func (r run) crashAfterUpdate() string {
 // nextRound begins the replacement of the next instance, or ends the rollout.
 func (r run) nextRound() Step {
 	members := r.s.ResourcesOf(r.op.Group)
-	failed := slices.IndexFunc(members, func(m forestall.Resource) bool { return m.IsActive() && m.Health == forestall.HealthFailed })
+	failed := slices.IndexFunc(members, func(m forestall.Resource) bool {
+		return m.IsActive() && m.Health == forestall.HealthFailed && !r.rescues(m)
+	})
 	switch verb := r.verb(); {
 	case !slices.ContainsFunc(members, r.op.Progress.Replaces):
 		return do(r.end())
@@ -99,6 +101,11 @@ func (r run) nextRound() Step {
 		return r.fail("%s", r.v.RoundBlocked)
 	}
 	return r.abort("%s", r.v.RoundBlocked)
+}
+
+// rescues reports whether the rollout is itself the repair of m.
+func (r run) rescues(m forestall.Resource) bool {
+	return r.s.ReplacesAtOnce(r.op) && m.Health == forestall.HealthFailed && m.HealthSince.Before(r.op.CreatedAt)
 }
 
 // makeRoom removes a quarantined instance if the new one needs its slot or port.
@@ -135,7 +142,7 @@ func (r run) awaitsProbes() bool {
 		interval = max(interval, p.Interval.D()+p.Timeout.D())
 	}
 	unprobed := r.dst.Phase == forestall.Steady && r.waited() < stableFor+min(interval, proveWithin/2)
-	return unprobed && r.op.Progress != nil && r.skipsAnalysis() && !r.returns()
+	return unprobed && r.op.Progress != nil && (r.skipsAnalysis() || r.rescues(r.src)) && !r.returns()
 }
 
 // workingAddress returns the address of the source or, if that has failed, of another active instance.

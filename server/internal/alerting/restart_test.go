@@ -12,9 +12,8 @@ import (
 
 func TestPlannedRestartAlertsOnlyIfItTakesLong(t *testing.T) {
 	restart := forestall.Operation{ID: "op-9", Kind: forestall.RollingRestart, Group: "shop", State: forestall.Running, Step: "restart-shop-1", RequestedBy: "operator"}
-	commands := statetest.Serving(fsm.StartOperation{Operation: restart})
-	commands[0] = fsm.InitCluster{ID: "test", LeaseTTL: 4 * time.Second, Rules: fsm.Newest}
-	s := statetest.Build(t, commands...)
+	upgrade := fsm.InitCluster{ID: "c1", LeaseTTL: 4 * time.Second, Rules: fsm.Newest}
+	s := statetest.Build(t, statetest.Serving(upgrade, fsm.StartOperation{Operation: restart})...)
 	g, _ := s.Group("shop")
 	for after, want := range map[time.Duration]int{2 * time.Second: 0, time.Minute: 1} {
 		now := s.Now().Add(after)

@@ -70,7 +70,10 @@ func waitUntilScaled(ctx context.Context, env *cli.Env, c *client.Client, id str
 		if err != nil || query.SpecStops(g) {
 			return "", err
 		}
-		active := len(slices.DeleteFunc(slices.Clone(g.GetResources()), func(x *forestallpb.Resource) bool { return !query.IsActive(x) }))
+		active := len(slices.DeleteFunc(slices.Clone(g.GetResources()), func(x *forestallpb.Resource) bool {
+			replacesAnother := slices.ContainsFunc(r.GetOperations(), func(o *forestallpb.Operation) bool { return o.GetEndedAt() == nil && o.GetDestination() == x.GetId() })
+			return !query.IsActive(x) || replacesAnother
+		}))
 		switch declared := int(g.GetSpec().GetInstances()); {
 		case active < declared && g.GetSpec().GetPolicy().GetAutonomy() == string(forestall.Observe) && blockedByAutonomy(r.GetDecision()):
 			return "", cli.WithHint(cli.Refusal("group "+id+" has autonomy observe, so nothing is started"), "raise policy.autonomy")

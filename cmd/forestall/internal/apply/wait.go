@@ -147,7 +147,7 @@ func unmetConditions(r *forestallpb.GetGroupResponse, nodes []string) string {
 	for _, x := range g.GetResources() {
 		if x.GetState() == string(forestall.Active) {
 			active++
-		} else if x.GetRole() != string(forestall.RoleStandby) {
+		} else if x.GetRole() != string(forestall.RoleStandby) && !x.GetStopped() {
 			others = append(others, strings.TrimSuffix(x.GetId()+" is "+x.GetState()+": "+x.GetReason(), ": "))
 		}
 	}
@@ -196,7 +196,7 @@ func currentActivity(r *forestallpb.GetGroupResponse) string {
 		o := r.GetOperations()[0]
 		return fmt.Sprintf("%s is at step %s", o.GetKind(), o.GetStep())
 	}
-	if d := r.GetDecision(); d != nil {
+	if d := r.GetDecision(); d != nil && d.GetClass() != "steady" { // that decision precedes the change
 		return "planner: " + d.GetReason()
 	}
 	return "the planner has not evaluated the group yet"

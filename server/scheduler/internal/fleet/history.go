@@ -27,7 +27,7 @@ func (c *Totals) addHistory(g forestall.Group, in *situation.Snapshot) {
 			in.Status.Operation = &situation.RunningOperation{
 				ID: op.ID, Kind: op.Kind, State: op.State, RequestedBy: op.RequestedBy, CreatedAt: op.CreatedAt,
 				Source: op.Source, Destination: op.Destination, NoReturn: op.NoReturn, CleanStop: op.Final.Known(), Deleting: g.Deleting, Signal: op.Signal,
-				Suspendable: op.Progress != nil && op.State != forestall.AwaitingApproval,
+				Suspendable: op.Progress != nil && op.State != forestall.AwaitingApproval, Replacing: c.State.ReplacesAtOnce(op), YieldsToRollout: c.State.YieldsToRollout(op),
 			}
 		default:
 			c.addEnded(g, &op, in)

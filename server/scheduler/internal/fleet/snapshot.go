@@ -207,7 +207,7 @@ func NewRequestSnapshot(s fsm.State, v situation.View, g forestall.Group, now ti
 	c := New(s, v, now)
 	c.manual = true
 	in := c.Snapshot(g, a.Environment)
-	in.Asked = &a
+	in.Asked, in.Status.NeedsRescue = &a, c.State.NeedsRescue(g)
 	c.resolvePoweredOff(&in)
 	return in
 }

@@ -114,6 +114,8 @@ func SourceValid(k *situation.Group, p situation.Proposal) forestall.Guard {
 	switch {
 	case p.Kind == forestall.Migrate && k.Running(m) && m.IsActive(): // an unreachable VM counts as failed
 		return situation.NewGuard("source", true, fmt.Sprintf("%s is %s", m.ID, m.State()), "a running VM", "")
+	case m != nil && p.Kind == forestall.Rollout && k.In.Status.NeedsRescue:
+		return situation.NewGuard("source", m.IsActive(), fmt.Sprintf("%s is %s", m.ID, m.State()), "an active instance", "omit --from")
 	case m != nil && k.Manual(p):
 		return situation.NewGuard("source", m.IsActive() || k.Interrupted() != nil, fmt.Sprintf("%s is %s", m.ID, m.State()), "an active instance", "omit --from")
 	case m == nil && len(k.Active) == 0:

@@ -92,6 +92,7 @@ func replace(k *situation.Group) situation.Proposal {
 	p := situation.Proposal{Kind: forestall.PreProvision, Source: k.CopySource(), Why: k.Failure() + "; no standby is ready"}
 	pending := append(k.Returning(), k.Provisioning...)
 	rules := k.StandbyRules()
+	superseded := k.Source.Artifact != "" && k.Source.Artifact != k.In.Status.Artifact // a restart would keep its release
 	switch {
 	case k.Can.FixedMembers:
 		return situation.Proposal{Why: p.Why + "; repair it, or list a working standby in the group spec"}
@@ -101,11 +102,11 @@ func replace(k *situation.Group) situation.Proposal {
 		return situation.Proposal{Why: p.Why + " yet: " + facts.Names(situation.IDs(pending))}
 	case len(rules) == 0 && !k.Stateless() && p.Source.Health == forestall.HealthFailed:
 		return situation.Proposal{Why: p.Why + ", and a new instance would lack its data; add a standby rule, or run forestall group standby add"}
-	case len(rules) == 0 && hung(k) && k.Source.Restarts < k.Policy.OnFailure.Restarts:
+	case len(rules) == 0 && hung(k) && !superseded && k.Source.Restarts < k.Policy.OnFailure.Restarts:
 		return situation.Proposal{Why: fmt.Sprintf("%s; it will be restarted if it has not recovered %s after its failure", k.Failure(), restartDelay(k))}
 	}
 	p.Act, p.Place = true, placement.Replacement(k, rules)
-	if p.Source.Health != forestall.HealthFailed {
+	if p.Source.Health != forestall.HealthFailed && !k.Stateless() {
 		p.Why += ", and another instance has the data"
 	}
 	// Remove unusable replacements, so that they do not use up all slots.

@@ -33,7 +33,7 @@ func restart(k *situation.Group) situation.Proposal {
 	switch {
 	case hung(k):
 		p.Class = ClassHung
-		p.Why += fmt.Sprintf("; it has not responded for %s, and nothing can replace it now", k.Age(k.Source.HealthSince))
+		p.Why += fmt.Sprintf("; it has not recovered for %s, and nothing can replace it now", k.Age(k.Source.HealthSince))
 	case prefersRestart(k):
 		p.Final = true
 		p.Why += fmt.Sprintf("; restart %d of %d, on its own data", k.Source.Restarts+1, k.Policy.OnFailure.Restarts)

@@ -51,6 +51,9 @@ func requestedRound(k *situation.Group, p situation.Proposal) situation.Proposal
 	if p.Source = cmp.Or(next.Source, guards.WorstActive(k, false)); a.Destination == "" {
 		p.Destination, p.Place = next.Destination, next.Place
 	}
+	if k.In.Status.NeedsRescue {
+		p.Why += "; no instance works, so there is no canary analysis unless one recovers"
+	}
 	if a.Baseline && p.Place != nil {
 		p.Baseline = placement.Baseline(k, p.Place)
 	}

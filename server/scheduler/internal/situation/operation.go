@@ -13,6 +13,9 @@ func (k *Group) preempts(op *RunningOperation, p Proposal) bool {
 	if k.Manual(p) {
 		next.Manual = &forestall.ManualFailover{}
 	}
+	if op.YieldsToRollout && k.In.Asked != nil && p.Kind == forestall.Rollout {
+		return true
+	}
 	old := forestall.Operation{Kind: op.Kind, State: op.State, NoReturn: op.NoReturn}
 	return !op.Deleting && (fsm.Preempts(k.In.Spec.WriterPolicy, old, next) || !k.In.Status.LegacyRecovery && fsm.InterruptsUpkeep(old, next))
 }
@@ -55,9 +58,9 @@ func (k *Group) AwaitOperation() Proposal {
 }
 
 // FailedBesideRollout reports whether op is a running rollout, and an instance outside its current round
-// has failed.
+// needs a repair.
 func (k *Group) FailedBesideRollout(op *RunningOperation) bool {
-	return op.Suspendable && k.Failed() && k.Source.Claim == ""
+	return op.Suspendable && k.Failed() && k.Source.Claim == "" && !(op.Replacing && k.Source.HealthSince.Before(op.CreatedAt))
 }
 
 // Suspends reports whether p may suspend op: as a repair, or on request between two rounds.

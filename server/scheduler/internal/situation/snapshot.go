@@ -180,6 +180,8 @@ type Status struct {
 	RollsOut bool `json:"rolls_out,omitempty"`
 	// Adjusts is true if fsm.DeclaredInstances applies too.
 	Adjusts bool `json:"adjusts,omitempty"`
+	// NeedsRescue is fsm.State.NeedsRescue. It is set only for an operator's request.
+	NeedsRescue bool `json:"needs_rescue,omitempty"`
 
 	Worker bool `json:"worker,omitempty"` // see forestall.GroupSpec.IsWorker
 
@@ -200,7 +202,11 @@ type RunningOperation struct {
 	CleanStop   bool                     `json:"clean_stop,omitempty"`  // the primary stopped at a known final position
 	Deleting    bool                     `json:"deleting,omitempty"`    // the operation deletes or releases the group
 	Suspendable bool                     `json:"suspendable,omitempty"` // a rollout that a repair may suspend
-	Signal      string                   `json:"signal,omitempty"`
+	// Replacing is true for a rollout that is replacing instances without analysis or a wait.
+	Replacing bool `json:"replacing,omitempty"`
+	// YieldsToRollout is fsm.State.YieldsToRollout.
+	YieldsToRollout bool   `json:"yields_to_rollout,omitempty"`
+	Signal          string `json:"signal,omitempty"`
 }
 
 // Member is a resource of the group with its current score and observations. Either is
