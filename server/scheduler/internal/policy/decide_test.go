@@ -711,6 +711,21 @@ func TestRepairPrecedesScaleOut(t *testing.T) {
 	}
 }
 
+func TestFailedSurplusInstanceIsRemovedInStormMode(t *testing.T) {
+	in := fixture.Situations[forestall.Restart]()
+	in.Members = append(in.Members[:1], fixture.ActiveMember("shop-2", "east", 20))
+	in.Status.RollsOut, in.Status.Adjusts, in.Places[0].Storm = true, true, true
+	for _, m := range in.Members {
+		m.Seen.DataEmpty = true
+	}
+	if d := Decide(in); d.Operation != forestall.RollingRestart || d.Source != "shop-1" {
+		t.Errorf("%s: %s", d.Class, d.Reason)
+	}
+	if in.Members[0].Seen.DataEmpty = false; Decide(in).Operation != forestall.Restart {
+		t.Errorf("an instance with files must stay: %s", Decide(in).Reason)
+	}
+}
+
 func TestLostInstanceIsReplacedByCopyOfSurvivor(t *testing.T) {
 	in := fixture.Base()
 	fixture.Killed(&in)

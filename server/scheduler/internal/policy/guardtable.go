@@ -88,7 +88,7 @@ var automaticGuards = map[operationType][]guards.Check{
 	{forestall.PreProvision, routine}:   {guards.Operation, guards.Retry, guards.Hold, guards.StillNeeded, placed},
 	{forestall.Deprovision, routine}:    {guards.Operation, guards.Only(hasSource, guards.Freshness), guards.Retry, guards.Hold, guards.DestinationHoldDown, guards.Only(removesStandby, guards.Storm)},
 	{forestall.Rollout, routine}:        {guards.Operation, guards.Freshness, guards.KeepsLocalData, guards.Retry, guards.Hold, guards.Storm, placed},
-	{forestall.RollingRestart, routine}: {guards.Operation, guards.StillNeeded, guards.Retry, guards.Hold, guards.Storm},
+	{forestall.RollingRestart, routine}: {guards.Operation, guards.StillNeeded, guards.Retry, guards.Hold, guards.Only(unasked, guards.Storm)},
 	{forestall.Drill, routine}:          {guards.Operation, guards.Retry, guards.Hold, guards.BudgetDrill, guards.AllHealthy, guards.DestinationReady, guards.DestinationCapacity, guards.DestinationHoldDown},
 	{forestall.StopVM, routine}:         {guards.Operation, guards.Retry, guards.Hold},
 	{forestall.StartVM, routine}:        {guards.Operation, guards.Only(wasCancelled, guards.Retry), guards.Hold}, // each resource is started once
@@ -145,6 +145,8 @@ func guardsFor(k *situation.Group, p situation.Proposal) []forestall.Guard {
 func failsOver(_ *situation.Group, p situation.Proposal) bool { return p.Kind == forestall.Failover }
 
 func wasCancelled(k *situation.Group, p situation.Proposal) bool { return k.Attempt(p.Kind).Refused }
+
+func unasked(_ *situation.Group, p situation.Proposal) bool { return !p.Consented }
 
 func resets(_ *situation.Group, p situation.Proposal) bool { return p.Reset }
 
