@@ -48,6 +48,8 @@ func TestStopAsksOnlyAboutGroupsThatItCanStop(t *testing.T) {
 	s.run(t.Context(), "group stop web").expect(t, cli.ExitRefused, "cannot be stopped")
 	s.group.Spec = &pb.GroupSpec{Id: "web", Driver: "process", Process: &pb.ProcessSpec{}}
 	s.run(t.Context(), "group stop web").expect(t, cli.ExitUsage, "stop every instance of group web: add --yes")
+	s.group.Spec.Policy = &pb.Policy{Autonomy: "observe"}
+	s.run(t.Context(), "group stop web").expect(t, cli.ExitRefused, "autonomy observe")
 	s.group.Spec = &pb.GroupSpec{Id: "web", Driver: "libvirt", Libvirt: &pb.LibvirtSpec{}}
 	s.run(t.Context(), "group stop web").expect(t, cli.ExitUsage, "shut down the VM of group web: add --yes")
 }

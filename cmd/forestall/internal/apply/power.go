@@ -68,11 +68,16 @@ func confirmStop(ctx context.Context, env *cli.Env, id string) error {
 		if err != nil {
 			return err
 		}
-		if r.GetGroup().GetSpec().GetLibvirt() != nil {
+		spec := r.GetGroup().GetSpec()
+		switch _, err := stateField(spec); {
+		case err != nil:
+			return err
+		case spec.GetLibvirt() != nil:
 			question = "shut down the VM of group "
+		case spec.GetPolicy().GetAutonomy() == string(forestall.Observe): // the service would keep running without probes or alerts
+			return cli.WithHint(cli.Refusal("group "+id+" has autonomy observe, so nothing is stopped"), "raise policy.autonomy")
 		}
-		_, err = stateField(r.GetGroup().GetSpec())
-		return err
+		return nil
 	}); err != nil {
 		return err
 	}
