@@ -23,6 +23,7 @@
 #define ROUTER   8
 #define HOST     16 /* clock steps, pauses, and the death of one guardian process */
 #define REORDER  32 /* a request for a peer grant arrives after a later one */
+#define SHARED   64 /* renewals wait for a message and a leadership check that other leases share */
 
 /* Planted faults. */
 #define CountFromResponse      1
@@ -44,12 +45,15 @@
 #define TicketSurvivesStep     17
 #define StepProlongsLease      18
 #define StepStopsWriter        19
+#define JoinRunningCheck       20
+#define JoinSentMessage        21
 
 /* Goals. Each asserts that something desirable never happens, so the search must refute it. */
 #define Failover               30
 #define FailoverWithShortLease 31
 #define WriterOutlivesServers  32
 #define WriterSurvivesStep     33
+#define SharedCheckGrants      34
 
 #define on(e)     ((events & e) != 0)
 #define max(a, b) ((a) > (b) -> (a) : (b))
@@ -57,7 +61,7 @@
 #define down(t)   t = (t > 0 -> t - 1 : 0)
 #define drift     (fault == NoDriftAllowance -> 0 : DRIFT)
 
-mtype = { none, asked, granted };
+mtype = { none, asked, checked, deposed, granted };
 byte events, fault;
 
 /* Replicated state: forestall.Timing. revision counts the changes of the length. */
@@ -94,6 +98,10 @@ bool lateReleased; /* and its release is in flight too */
 
 byte routerLeft;
 
+/* What a faulty implementation could reuse: a leadership check of this or a deposed leader that began
+ * before the renewal, or the response to an earlier message. */
+mtype earlier = none;
+
 #define runs (left > 0 && !paused)
 
 inline endRenewal() { renewal = none; renewalAge = 0; renewalTTL = 0; renewalRevision = 0 }
@@ -105,7 +113,11 @@ inline endRound() {
 	round = none; roundAge = 0; roundTTL = 0
 }
 inline unconfirm() { confirmed = false; settling = 0 }
-inline elect() { idle = (fault == NewLeaderDoesNotWait -> NEVER : 0); ended = false; unconfirm() }
+inline elect() {
+	idle = (fault == NewLeaderDoesNotWait -> NEVER : 0); ended = false; unconfirm();
+	renewal = (renewal == checked -> deposed : renewal);
+	earlier = (earlier == checked -> deposed : earlier)
+}
 
 /* Group.Grant. The slowest clock is the worst case; a faster one is the step "stop early". */
 inline grant(duration, age) {
@@ -193,6 +205,14 @@ active proctype protocol() {
 		:: else
 		fi;
 		endRenewal() }
+
+	/* A shared check reads the state. The leader decides any time later, even when it is deposed. */
+	:: d_step { on(SHARED) && renewal == asked && !promoted -> renewal = checked; renewalTTL = ttl; renewalRevision = revision }
+	:: d_step { renewal == checked && !ended -> idle = 0; renewal = granted; assert(fault != SharedCheckGrants) }
+	:: d_step { renewal == deposed -> renewal = granted }
+	:: d_step { fault == JoinRunningCheck && earlier == none && !promoted -> earlier = checked }
+	:: d_step { fault == JoinSentMessage && renewal == granted -> earlier = granted; endRenewal() }
+	:: d_step { renewal == asked && earlier != none -> renewal = earlier; renewalTTL = ttl; earlier = none }
 
 	/* Peer grants. */
 	:: d_step { on(PEERS) && runs && round == none && length > 0 ->

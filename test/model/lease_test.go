@@ -76,7 +76,7 @@ func proven(output string) bool {
 func TestLeaseProtocol(t *testing.T) {
 	const depth = 100_000
 	v := build(t)
-	for _, events := range []string{"PEERS RESIZE RESTORE", "PEERS HOST", "PEERS REORDER", "RESIZE RESTORE ROUTER HOST"} {
+	for _, events := range []string{"PEERS RESIZE RESTORE", "PEERS HOST", "PEERS REORDER SHARED", "RESIZE RESTORE ROUTER HOST SHARED"} {
 		t.Run("one writer/"+events, func(t *testing.T) {
 			out := v.search(t, events, "", depth)
 			if !proven(out) {
@@ -97,6 +97,8 @@ func TestLeaseProtocol(t *testing.T) {
 		{"NoDriftAllowance", "", secondWriter},
 		{"NewLeaderDoesNotWait", "", secondWriter},
 		{"DeposedLeaderGrants", "", secondWriter},
+		{"JoinRunningCheck", "SHARED", secondWriter},
+		{"JoinSentMessage", "SHARED", secondWriter},
 		{"NoWithhold", "PEERS", secondWriter},
 		{"PeerGrantNotStored", "PEERS", secondWriter},
 		{"ReleaseAnyRound", "PEERS", secondWriter},
@@ -113,6 +115,7 @@ func TestLeaseProtocol(t *testing.T) {
 		{"StepProlongsLease", "HOST", secondWriter},
 		{"StepStopsWriter", "HOST", stopped},
 
+		{"SharedCheckGrants", "SHARED", reached},
 		{"Failover", "PEERS", reached},
 		{"FailoverWithShortLease", "PEERS RESIZE", reached},
 		{"WriterOutlivesServers", "PEERS", reached},
