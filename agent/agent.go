@@ -106,6 +106,8 @@ type Parts struct {
 	SelfFenceDevice func(path string) SelfFenceDevice
 	// ReportEvery lets tests slow down sampling and periodic reports. 0 means every second.
 	ReportEvery time.Duration
+	// Tap, if set, lets a load test record what the agent reports.
+	Tap Tap
 }
 
 // Agent is the state of a running agent. It is created by Run.

@@ -13,6 +13,19 @@ import (
 // reportDelay is the time that samples and status checks have to finish before the periodic report.
 const reportDelay = 100 * time.Millisecond
 
+// Tap receives an agent's evidence and reports. It must not block or modify them.
+type Tap interface {
+	Evidence([]forestall.Evidence)
+	Report(*forestallpb.Report)
+}
+
+// report queues evidence for the leader.
+func (a *Agent) report(all ...forestall.Evidence) {
+	if a.outbox.AddEvidence(all...); a.parts.Tap != nil {
+		a.parts.Tap.Evidence(all)
+	}
+}
+
 func (a *Agent) newUplink(servers *uplink.Servers) *uplink.Uplink {
 	return uplink.New(uplink.Config{
 		Servers: servers, Outbox: a.outbox, ReportEvery: a.parts.ReportEvery, Origin: a.started.Add(reportDelay), Log: a.log, Metrics: a.parts.Metrics,
@@ -30,6 +43,9 @@ func (a *Agent) newUplink(servers *uplink.Servers) *uplink.Uplink {
 			a.shutdown.Annotate(r)
 			for _, c := range a.takeovers.Failed() {
 				r.FailedChecks = append(r.FailedChecks, &forestallpb.FailedCheck{Group: string(c.Group), Resource: string(c.Resource)})
+			}
+			if a.parts.Tap != nil {
+				a.parts.Tap.Report(r)
 			}
 		},
 		BeginEpochCheck: a.validEpochs.Begin,

@@ -70,7 +70,7 @@ func (a *Agent) peerConfig() peers.Config {
 func (a *Agent) newProber() *prober.Prober {
 	return prober.New(prober.Config{
 		Address: a.cfg.Address, Cluster: a.node.Cluster, Probes: a.parts.Probes, Permit: a.cfg.allowPolicy().PermitProbe,
-		Pipeline: a.evidence, Report: a.outbox.AddEvidence, Recorder: a.recorder, Log: a.log, Metrics: a.parts.Metrics,
+		Pipeline: a.evidence, Report: a.report, Recorder: a.recorder, Log: a.log, Metrics: a.parts.Metrics,
 	})
 }
 
@@ -125,7 +125,7 @@ func (a *Agent) newSampler(unusual *evidence.Unusual, sys string) *sampler.Sampl
 	}
 	return sampler.New(sampler.Config{
 		Node: a.cfg.Node, Dir: a.dir, Every: a.parts.ReportEvery, Origin: a.started, Log: a.log, Assignment: a.assignments.Current, Resources: resources,
-		Collector: a.collect, Monitoring: a.monitoring, Pipeline: a.evidence, Unusual: unusual, Report: a.outbox.AddEvidence, Recorder: a.recorder,
+		Collector: a.collect, Monitoring: a.monitoring, Pipeline: a.evidence, Unusual: unusual, Report: a.report, Recorder: a.recorder,
 		Histories: a.histories, Sys: sys, Smartctl: a.cfg.Smartctl, IgnoreHardware: a.cfg.IgnoreHardware, ReportDiskFree: a.parts.Layout != nil, Drivers: a.parts.Drivers,
 	})
 }

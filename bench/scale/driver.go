@@ -74,12 +74,20 @@ func (d *driver) observe(id forestall.ResourceID) (forestall.Observed, error) {
 	return forestall.Observed{Running: "no", ReadyWhy: "not provisioned"}, err
 }
 
-func (d *driver) probe(_ context.Context, t probes.Target) probes.Result {
+func (d *driver) verdict(_ context.Context, t probes.Target) probes.Result {
 	if o, _ := d.observe(t.Resource); o.Running != "yes" {
 		return probes.Result{Verdict: probes.Fail, Took: time.Millisecond, Reason: "connection refused"}
 	}
-	took := time.Millisecond + rand.N(200*time.Microsecond)
-	return probes.Result{Verdict: probes.Pass, Took: took, Reason: "connected in " + took.Round(100*time.Microsecond).String()}
+	return probes.Result{Verdict: probes.Pass}
+}
+
+func (d *driver) probe(ctx context.Context, t probes.Target) probes.Result {
+	r := d.verdict(ctx, t)
+	if r.Verdict == probes.Pass {
+		r.Took = time.Millisecond + rand.N(200*time.Microsecond)
+		r.Reason = "connected in " + r.Took.Round(100*time.Microsecond).String()
+	}
+	return r
 }
 
 // expire is the guardians' stop function.

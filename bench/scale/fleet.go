@@ -34,7 +34,7 @@ type fleet struct {
 	metricsOf map[string]string // address by server ID
 	world     world
 	nodes     []agent.Config
-	workers   []*workerProcess // each has agents of one environment
+	workers   []*workerProcess // each has agents of one environment and kind; those for light agents are last
 	serverDir string
 	agentsDir string
 }
@@ -54,8 +54,12 @@ func (f *fleet) routedEverywhere() int {
 }
 
 func (f *fleet) start(ctx context.Context) (err error) {
-	for len(f.workers)*agentsPerWorker < f.size || len(f.workers)%len(environments) != 0 {
-		worker, err := startWorker(&f.world)
+	for i := range f.realWorkers() + workersFor(f.size-f.real, lightPerWorker) {
+		heap := realHeap
+		if i >= f.realWorkers() {
+			heap = lightHeap * f.size / workersFor(f.size-f.real, lightPerWorker)
+		}
+		worker, err := startWorker(&f.world, heap)
 		if err != nil {
 			return err
 		}
@@ -81,18 +85,24 @@ func (f *fleet) start(ctx context.Context) (err error) {
 	if f.cluster, err = localcluster.Up(ctx, cfg); err != nil {
 		return err
 	}
-	if err := f.cluster.AddEnvironment(ctx, "north"); err != nil {
-		return err
+	return f.cluster.AddEnvironment(ctx, "north")
+}
+
+// workersFor returns the number of workers for some agents, which is the same in each environment.
+func workersFor(agents, perWorker int) int {
+	perRound := perWorker * len(environments)
+	return (agents + perRound - 1) / perRound * len(environments)
+}
+
+func (f *fleet) realWorkers() int { return workersFor(f.real, realPerWorker) }
+
+// worker returns the worker of node i.
+func (f *fleet) worker(i int) *workerProcess {
+	workers := f.workers[:f.realWorkers()]
+	if i >= f.real {
+		workers = f.workers[f.realWorkers():]
 	}
-	began := time.Now()
-	for i := range f.size {
-		if err := f.join(ctx, i); err != nil {
-			return err
-		}
-	}
-	err = f.untilMetrics(ctx, "all agents to connect", func(m metrics) bool { return int(m.sum("forestall_agents_connected")) == f.size })
-	f.results.add("all agents enrolled", "%.1f s", time.Since(began).Seconds())
-	return err
+	return workers[i%len(workers)]
 }
 
 // reportFenced adds the number of primaries that were fenced since the last call. A
@@ -119,13 +129,13 @@ func (f *fleet) join(ctx context.Context, i int) error {
 	cfg.DataDir, cfg.Slots = filepath.Join(f.agentsDir, string(cfg.Node)), 32
 	cfg.Servers, cfg.JoinToken = f.cluster.Addresses, token.GetSecret()
 	cfg.MemoryLimit, cfg.GCPercent = 4<<30, 1000 // both apply to the whole worker process; see collectInTurn
-	f.nodes = append(f.nodes, cfg)
+	f.nodes[i] = cfg
 	return f.call(i, "Worker.Start", cfg)
 }
 
 // call calls the worker of node i.
 func (f *fleet) call(i int, method string, argument any) error {
-	return f.workers[i%len(f.workers)].Call(method, argument, new(bool))
+	return f.worker(i).Call(method, argument, new(bool))
 }
 
 func (f *fleet) stop() {
@@ -162,7 +172,11 @@ func (f *fleet) spec(i int) forestall.GroupSpec {
 		s.Kind, s.WriterPolicy = forestall.Database, forestall.Single
 	}
 	if i >= f.routedEverywhere() {
-		s.Listen.Nodes = []forestall.NodeID{nodeID(i % f.size), nodeID((i + 1) % f.size)}
+		nodes := f.size
+		if i < 2*f.real { // the light agents have not joined yet
+			nodes = f.real
+		}
+		s.Listen.Nodes = []forestall.NodeID{nodeID(i / 2), nodeID((i/2 + 1) % nodes)}
 	}
 	return s
 }
@@ -173,29 +187,6 @@ func (f *fleet) apply(ctx context.Context, spec forestall.GroupSpec) error {
 		_, err = f.cluster.ApplyGroup(ctx, &forestallpb.ApplyGroupRequest{Spec: m})
 	}
 	return err
-}
-
-func (f *fleet) applyGroups(ctx context.Context) error {
-	began := time.Now()
-	for i := range f.groups() {
-		if err := f.apply(ctx, f.spec(i)); err != nil {
-			return err
-		}
-		if i%200 == 199 {
-			fmt.Fprintf(os.Stderr, "%s  %d groups applied, %d primaries fenced\n", time.Now().Format(time.TimeOnly), i+1, f.world.fenced.Load())
-		}
-		for i >= f.starting && f.world.of(groupID(i-f.starting)).active() == "" && time.Since(began) < 2*patience {
-			if err := sleep(ctx, 10*time.Millisecond); err != nil {
-				return err
-			}
-		}
-	}
-	if err := f.untilServing(ctx); err != nil {
-		return err
-	}
-	f.results.add("all groups active", "%.1f s", time.Since(began).Seconds())
-	f.reportFenced("creating the groups")
-	return f.untilSettled(ctx)
 }
 
 // down returns the groups that have no serving resource.

@@ -26,7 +26,7 @@ const collectEvery = 60 * time.Second
 // themselves, they do so at the same time, and all agents stall.
 func (f *fleet) collectInTurn(ctx context.Context) {
 	for i := 0; sleep(ctx, collectEvery/time.Duration(len(f.workers))) == nil; i++ {
-		_ = f.call(i, "Worker.Collect", true) // fails for a killed worker
+		_ = f.workers[i%len(f.workers)].Call("Worker.Collect", true, new(bool)) // fails for a killed worker
 	}
 }
 

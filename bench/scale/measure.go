@@ -14,56 +14,11 @@ import (
 	"github.com/forestall/forestall/internal/host/local"
 )
 
-func (f *fleet) measureSteadyState(ctx context.Context) error {
-	leader, err := f.cluster.Leader(ctx, "")
-	if err == nil {
-		err = sleep(ctx, 10*time.Second) // until the agents have opened all their connections
-	}
-	if err != nil {
-		return err
-	}
-	before, err := f.scrape(ctx, leader)
-	if err != nil {
-		return err
-	}
-	began := time.Now()
-	if err := f.profileOrWait(ctx, leader); err != nil {
-		return err
-	}
-	after, err := f.scrape(ctx, leader)
-	if err != nil {
-		return err
-	}
-	rate := func(name string) float64 { return (after.sum(name) - before.sum(name)) / time.Since(began).Seconds() }
-	f.results.add("leader CPU", "%.3f cores", rate("process_cpu_seconds_total"))
-	f.results.add("leader memory (RSS)", "%.0f MB", after.sum("process_resident_memory_bytes")/1e6)
-	f.results.add("evidence items: measured, sent whole", "%.0f/s, %.0f/s", rate("forestall_evidence_accepted_total"), rate("forestall_evidence_received_total"))
-	a, b := after.passes(), before.passes()
-	f.results.add("reconcile pass, mean", "%.2f ms", 1000*(a.GetSampleSum()-b.GetSampleSum())/float64(a.GetSampleCount()-b.GetSampleCount()))
-	return nil
-}
-
-func (f *fleet) profileOrWait(ctx context.Context, server string) error {
-	if f.profiles == "" {
-		return sleep(ctx, f.steady)
-	}
-	for name, path := range map[string]string{"cpu": fmt.Sprintf("profile?seconds=%.0f", f.steady.Seconds()), "heap": "heap"} {
-		profile, err := f.get(ctx, server, "/debug/pprof/"+path)
-		if err == nil {
-			err = f.saveProfile(fmt.Sprintf("%s-%d", name, f.size), profile)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// measureFaults crashes one active instance after another, each in a different group, and
+// measureFaults crashes one active instance after another, in the groups of the real agents, and
 // measures the time until the first task of its repair reaches a driver.
 func (f *fleet) measureFaults(ctx context.Context) error {
 	var took []time.Duration
-	for i := 1; i < min(f.faults+1, f.groups()); i++ {
+	for i := 1; i < min(f.faults+1, 2*f.real); i++ {
 		l := f.world.of(groupID(i))
 		select {
 		case <-l.tasked:
@@ -98,7 +53,7 @@ func (f *fleet) measureRoutes(ctx context.Context) error {
 		}
 		var applied []time.Time
 		if err := local.Until(ctx, patience, "the new route on every node", func(context.Context) (bool, error) {
-			err := sleep(ctx, time.Second+time.Duration(f.size)*6*time.Millisecond) // lets the agents catch up
+			err := sleep(ctx, time.Second+time.Duration(6*f.real+f.size)*time.Millisecond) // lets the agents catch up
 			applied = nil
 			for _, worker := range f.workers {
 				var times []time.Time
@@ -159,9 +114,8 @@ func (f *fleet) measureLeaderChange(ctx context.Context) error {
 		return err
 	}
 	elected := time.Since(began)
-	if err := f.untilMetrics(ctx, "a score for every group", func(m metrics) bool {
-		return len(m["forestall_failure_score_ratio"].GetMetric()) == f.groups()
-	}); err != nil {
+	scored := func(m metrics) bool { return len(m["forestall_failure_score_ratio"].GetMetric()) == f.groups() }
+	if err := f.profiled(ctx, "election", func() error { return f.untilMetrics(ctx, "a score for every group", scored) }); err != nil {
 		return err
 	}
 	f.results.add("leader killed: new leader, all scores back", "%.1f s, %.1f s", elected.Seconds(), time.Since(began).Seconds())
@@ -181,11 +135,11 @@ func (f *fleet) measureMassFailure(ctx context.Context) error {
 	began := time.Now()
 	for i := 0; i < f.size; i += len(environments) {
 		lost = append(lost, nodeID(i))
-		f.workers[i%len(f.workers)].kill()
+		f.worker(i).kill()
 	}
 	f.world.powerOff(lost...)
 	down := f.down()
-	err := f.untilServing(ctx)
+	err := f.profiled(ctx, "loss", func() error { return f.untilServing(ctx) })
 	f.results.add("third of fleet lost: groups down, all serving", "%d, %.1f s", len(down), time.Since(began).Seconds())
 	f.reportFenced("third of fleet lost")
 	return err

@@ -16,6 +16,7 @@ import (
 	"github.com/forestall/forestall/agent"
 	"github.com/forestall/forestall/agent/collect"
 	"github.com/forestall/forestall/agent/guardian"
+	"github.com/forestall/forestall/agent/light"
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/probes"
@@ -27,6 +28,8 @@ type node struct {
 	cfg    agent.Config
 	cancel context.CancelFunc
 	done   chan struct{}
+
+	recorder light.Recorder
 
 	mu      sync.Mutex
 	routes  map[forestall.GroupID]appliedRoute
@@ -46,14 +49,15 @@ func clock() guardian.Clock {
 	return guardian.Clock{Mono: since, Boot: since, Wall: since}
 }
 
-func (n *node) start(d *driver) {
+// start runs a light agent if there is a tape, and otherwise a real one.
+func (n *node) start(d *driver, tape *light.Tape) {
 	ctx, cancel := context.WithCancel(context.Background())
 	n.cancel, n.done = cancel, make(chan struct{})
 	log, missing := slog.New(slog.DiscardHandler), filepath.Join(n.cfg.DataDir, "missing")
 	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(n.cfg.Address)}}
 	parts := agent.Parts{
 		Drivers: map[string]drivers.Driver{"process": d}, Probes: map[string]probes.Probe{"tcp": d.probe},
-		Clock: clock, Log: log, Metrics: prometheus.NewRegistry(),
+		Clock: clock, Log: log, Metrics: prometheus.NewRegistry(), Tap: &n.recorder,
 		Router: func(string, func(forestall.GroupID, uint64) bool, func(forestall.Route) routing.Advice) (agent.Router, error) {
 			return n, nil
 		},
@@ -68,9 +72,16 @@ func (n *node) start(d *driver) {
 			c.Proc, c.Sys, c.Kmsg, c.Dir = missing, missing, missing, missing
 		},
 	}
+	run := func() error { return agent.Run(ctx, n.cfg, parts) }
+	if tape != nil {
+		parts.Probes["tcp"] = d.verdict
+		run = func() error {
+			return light.Run(ctx, light.Config{Config: n.cfg, Parts: parts, Tape: tape, Router: n, HasClient: n.hasClient, Stop: d.expire})
+		}
+	}
 	go func() {
 		defer close(n.done)
-		if err := agent.Run(ctx, n.cfg, parts); err != nil && ctx.Err() == nil {
+		if err := run(); err != nil && ctx.Err() == nil {
 			fmt.Fprintf(os.Stderr, "agent %s: %v\n", n.cfg.Node, err)
 		}
 	}()
@@ -101,7 +112,7 @@ func (n *node) hasClient(r forestall.Route) bool {
 }
 
 func (n *node) Apply(ctx context.Context, r forestall.Route) error {
-	if n.hasClient(r) && n.route(r.Group).Group == "" {
+	if n.clients != nil && n.hasClient(r) && n.route(r.Group).Group == "" {
 		impatient, cancel := context.WithCancel(ctx)
 		cancel()
 		n.clients.Begin(impatient, r.Group)

@@ -3,13 +3,16 @@ package main
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"net"
 	"net/rpc"
 	"net/rpc/jsonrpc"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"runtime"
 	"runtime/pprof"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -18,15 +21,18 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/forestall/forestall/agent"
+	"github.com/forestall/forestall/agent/light"
 	"github.com/forestall/forestall/api/forestall"
 )
 
 const (
-	// agentsPerWorker is small, because the agents of a process pause together for garbage
+	// realPerWorker is small, because the agents of a process pause together for garbage
 	// collection, and a saturated Go scheduler delays network reads by seconds.
-	agentsPerWorker = 50
-	workerHeap      = 300 << 20
-	workerArgument  = "worker"
+	realPerWorker  = 50
+	lightPerWorker = 1000
+	realHeap       = 300 << 20 // per worker
+	lightHeap      = 1 << 20   // per agent
+	workerArgument = "worker"
 )
 
 // workerProcess is the benchmark's handle on a Worker.
@@ -36,12 +42,12 @@ type workerProcess struct {
 }
 
 // startWorker starts a worker with one socket for the calls in each direction.
-func startWorker(w *world) (*workerProcess, error) {
+func startWorker(w *world, heap int) (*workerProcess, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
 	}
-	p := &workerProcess{cmd: exec.Command(self, workerArgument)}
+	p := &workerProcess{cmd: exec.Command(self, workerArgument, strconv.Itoa(heap))}
 	p.cmd.Env, p.cmd.Stderr = append(os.Environ(), "GOMAXPROCS=1", "GODEBUG=gcshrinkstackoff=1"), os.Stderr
 	var conns [2]net.Conn
 	for i := range conns {
@@ -83,13 +89,18 @@ func (p *workerProcess) kill() {
 // Worker runs some of the agents. The benchmark calls its methods through net/rpc.
 type Worker struct {
 	driver driver
-	nodes  sync.Map     // *node by forestall.NodeID
-	stall  atomic.Int64 // see Stall
+	nodes  sync.Map                   // *node by forestall.NodeID
+	stall  atomic.Int64               // see Stall
+	tape   atomic.Pointer[light.Tape] // nil if its agents are real
 }
 
 // runWorker serves the benchmark until that exits.
-func runWorker() error {
-	reserveHeap(workerHeap)
+func runWorker(heap string) error {
+	size, err := strconv.Atoi(heap)
+	if err != nil {
+		return err
+	}
+	reserveHeap(size)
 	incoming, err1 := socket(3)
 	outgoing, err2 := socket(4)
 	series, err3 := recordSeries()
@@ -110,12 +121,56 @@ func runWorker() error {
 	return nil
 }
 
-// Start starts an agent.
+// Start starts an agent, and waits until it has enrolled.
 func (w *Worker) Start(cfg agent.Config, _ *bool) error {
 	n := &node{cfg: cfg, routes: map[forestall.GroupID]appliedRoute{}}
 	w.nodes.Store(cfg.Node, n)
-	n.start(&w.driver)
+	n.start(&w.driver, w.tape.Load())
+	for began := time.Now(); time.Since(began) < time.Minute; time.Sleep(5 * time.Millisecond) {
+		if _, err := os.Stat(filepath.Join(cfg.DataDir, "tls")); err == nil {
+			return nil
+		}
+	}
+	return fmt.Errorf("%s did not enroll", cfg.Node)
+}
+
+// Record records what a real agent reports about one of its resources.
+func (w *Worker) Record(of Task, tape *light.Tape) error {
+	n, _ := w.nodes.Load(of.Node)
+	recorder := &n.(*node).recorder
+	recorder.Start(of.Resource)
+	for range 4 * light.TapeLength {
+		time.Sleep(time.Second)
+		var complete bool
+		if *tape, complete = recorder.Tape(); complete {
+			return nil
+		}
+	}
+	return fmt.Errorf("%s reported too little about %s for a tape", of.Node, of.Resource)
+}
+
+// Replay makes the agents that start from now on light ones.
+func (w *Worker) Replay(tape light.Tape, _ *bool) error {
+	w.tape.Store(&tape)
 	return nil
+}
+
+// Profile records a CPU profile of the worker.
+func (*Worker) Profile(d time.Duration, profile *[]byte) error {
+	var b bytes.Buffer
+	err := pprof.StartCPUProfile(&b)
+	time.Sleep(d)
+	pprof.StopCPUProfile()
+	*profile = b.Bytes()
+	return err
+}
+
+// AddCPU adds the worker's CPU time to sum.
+func (*Worker) AddCPU(sum time.Duration, out *time.Duration) error {
+	var used unix.Timespec
+	err := unix.ClockGettime(unix.CLOCK_PROCESS_CPUTIME_ID, &used)
+	*out = sum + time.Duration(used.Nano())
+	return err
 }
 
 // Stop stops an agent together with its guardian.

@@ -69,6 +69,19 @@ func (l *workload) active() forestall.ResourceID {
 	return ""
 }
 
+// size returns the number of resources that were provisioned.
+func (l *workload) size() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.nodes)
+}
+
+func (l *workload) node(id forestall.ResourceID) forestall.NodeID {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.nodes[id]
+}
+
 // publish sends the state to the workers after a change. l.mu is held.
 func (l *workload) publish() {
 	l.state.Version++
