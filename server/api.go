@@ -43,6 +43,7 @@ var _ interface {
 	rpc.ForecastBackend
 	rpc.ForecastModelBackend
 	rpc.HistoryBackend
+	rpc.LeaseBackend
 	rpc.MonitoringBackend
 	rpc.MoveBackend
 	rpc.ProtectionReporter

@@ -79,6 +79,7 @@ type Keeper struct {
 	log      *slog.Logger
 	kick     chan struct{} // wakes Run when a renewal or release is due
 	requests *prometheus.CounterVec
+	origin   time.Time   // see nextRenewal
 	shared   func() bool // see Import; nil in the agent
 
 	clock     func() guardian.Clock // see WatchClock; may be nil
@@ -106,15 +107,15 @@ type lease struct {
 }
 
 // extended schedules the next renewal, after a grant that was requested at sent.
-func (l *lease) extended(sent time.Time) {
-	l.due, l.overdue = nextRenewal(sent, l.TTL), sent.Add(Interval(l.TTL)+l.Timeout())
+func (k *Keeper) extended(l *lease, sent time.Time) {
+	l.due, l.overdue = k.nextRenewal(sent, l.TTL), sent.Add(Interval(l.TTL)+l.Timeout())
 	l.warned = false
 }
 
 // New returns a Keeper without leases. metrics may be nil.
 func New(g Guardian, renew Renew, peers Peers, log *slog.Logger, metrics prometheus.Registerer) *Keeper {
 	k := &Keeper{
-		guardian: g, renew: renew, peers: peers, log: log, kick: make(chan struct{}, 1), leases: map[forestall.GroupID]*lease{}, pendingReleases: map[forestall.GroupID]Round{},
+		origin: time.Now(), guardian: g, renew: renew, peers: peers, log: log, kick: make(chan struct{}, 1), leases: map[forestall.GroupID]*lease{}, pendingReleases: map[forestall.GroupID]Round{},
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "forestall_lease_requests_total", Help: "Writer lease requests by outcome: granted, refused, unanswered, or alone (extended without the servers).",
 		}, []string{"outcome"}),
@@ -137,7 +138,7 @@ func (k *Keeper) Hold(ctx context.Context, group forestall.GroupID, resource for
 		a, err := k.request(ctx, group, wanted, false)
 		if err == nil {
 			held, lost := context.WithCancelCause(ctx)
-			k.put(&lease{State: wanted, group: group, due: nextRenewal(sent, a.TTL), lost: lost}, a)
+			k.put(&lease{State: wanted, group: group, due: k.nextRenewal(sent, a.TTL), lost: lost}, a)
 			return held, nil
 		}
 		if Permanent(err) {
@@ -278,8 +279,12 @@ func (k *Keeper) request(ctx context.Context, group forestall.GroupID, s State, 
 	return a, k.guardian.Grant(ctx, group, ticket, s.Resource, s.Epoch, a.TTL)
 }
 
-// nextRenewal returns when to renew a lease that was requested at sent.
-func nextRenewal(sent time.Time, ttl time.Duration) time.Time { return jittered(sent, Interval(ttl)) }
+// nextRenewal returns when to renew a lease that was requested at sent. That is a whole number of
+// intervals after the Keeper's start, so that a node's renewals share one message.
+func (k *Keeper) nextRenewal(sent time.Time, ttl time.Duration) time.Time {
+	every := Interval(ttl)
+	return k.origin.Add(sent.Sub(k.origin).Truncate(every) + every)
+}
 
 // jittered returns sent plus an interval, minus up to 25 % to spread out the requests.
 func jittered(sent time.Time, every time.Duration) time.Time {
@@ -394,9 +399,9 @@ func (k *Keeper) renewOnce(ctx context.Context, l *lease) {
 	k.queueRelease(l.group, release)
 	switch do {
 	case RenewLater:
-		l.extended(sent)
+		k.extended(l, sent)
 	case RenewNow:
-		l.extended(sent)
+		k.extended(l, sent)
 		l.due = time.Now()
 	case Extend, Retry:
 		l.due = time.Now().Add(retryBackoff.Delay(s.Failed))

@@ -96,7 +96,7 @@ func (k *Keeper) extend(ctx context.Context, l *lease) {
 		if !s.Alone {
 			log.Warn("no server is reachable; the writer keeps running", "reason", reason(s.Terms))
 		}
-		l.extended(sent)
+		k.extended(l, sent)
 	}
 }
 

@@ -9200,6 +9200,97 @@ func (x *RenewResponse) GetWatchdog() *WatchdogResponse {
 	return nil
 }
 
+// KeepLeasesRequest holds the renewals that are due on a node.
+type KeepLeasesRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Renewals      []*RenewRequest        `protobuf:"bytes,1,rep,name=renewals,proto3" json:"renewals,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeepLeasesRequest) Reset() {
+	*x = KeepLeasesRequest{}
+	mi := &file_forestall_v1_forestall_proto_msgTypes[133]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeepLeasesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeepLeasesRequest) ProtoMessage() {}
+
+func (x *KeepLeasesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_forestall_proto_msgTypes[133]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeepLeasesRequest.ProtoReflect.Descriptor instead.
+func (*KeepLeasesRequest) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{133}
+}
+
+func (x *KeepLeasesRequest) GetRenewals() []*RenewRequest {
+	if x != nil {
+		return x.Renewals
+	}
+	return nil
+}
+
+// KeepLeasesResponse has one result for each renewal, in the same order. Responses are in the
+// order of their requests.
+type KeepLeasesResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Results       []*RenewResponse       `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeepLeasesResponse) Reset() {
+	*x = KeepLeasesResponse{}
+	mi := &file_forestall_v1_forestall_proto_msgTypes[134]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeepLeasesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeepLeasesResponse) ProtoMessage() {}
+
+func (x *KeepLeasesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_forestall_proto_msgTypes[134]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeepLeasesResponse.ProtoReflect.Descriptor instead.
+func (*KeepLeasesResponse) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{134}
+}
+
+func (x *KeepLeasesResponse) GetResults() []*RenewResponse {
+	if x != nil {
+		return x.Results
+	}
+	return nil
+}
+
 type PromiseRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Group         string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
@@ -9212,7 +9303,7 @@ type PromiseRequest struct {
 
 func (x *PromiseRequest) Reset() {
 	*x = PromiseRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[133]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9224,7 +9315,7 @@ func (x *PromiseRequest) String() string {
 func (*PromiseRequest) ProtoMessage() {}
 
 func (x *PromiseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[133]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9237,7 +9328,7 @@ func (x *PromiseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromiseRequest.ProtoReflect.Descriptor instead.
 func (*PromiseRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{133}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *PromiseRequest) GetGroup() string {
@@ -9276,7 +9367,7 @@ type PromiseResponse struct {
 
 func (x *PromiseResponse) Reset() {
 	*x = PromiseResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[134]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9288,7 +9379,7 @@ func (x *PromiseResponse) String() string {
 func (*PromiseResponse) ProtoMessage() {}
 
 func (x *PromiseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[134]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9301,7 +9392,7 @@ func (x *PromiseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromiseResponse.ProtoReflect.Descriptor instead.
 func (*PromiseResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{134}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{136}
 }
 
 type AcquitRequest struct {
@@ -9314,7 +9405,7 @@ type AcquitRequest struct {
 
 func (x *AcquitRequest) Reset() {
 	*x = AcquitRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[135]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9326,7 +9417,7 @@ func (x *AcquitRequest) String() string {
 func (*AcquitRequest) ProtoMessage() {}
 
 func (x *AcquitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[135]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9339,7 +9430,7 @@ func (x *AcquitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcquitRequest.ProtoReflect.Descriptor instead.
 func (*AcquitRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{135}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *AcquitRequest) GetGroup() string {
@@ -9364,7 +9455,7 @@ type AcquitResponse struct {
 
 func (x *AcquitResponse) Reset() {
 	*x = AcquitResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[136]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9376,7 +9467,7 @@ func (x *AcquitResponse) String() string {
 func (*AcquitResponse) ProtoMessage() {}
 
 func (x *AcquitResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[136]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9389,7 +9480,7 @@ func (x *AcquitResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcquitResponse.ProtoReflect.Descriptor instead.
 func (*AcquitResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{136}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{138}
 }
 
 type BreakGlassRequest struct {
@@ -9405,7 +9496,7 @@ type BreakGlassRequest struct {
 
 func (x *BreakGlassRequest) Reset() {
 	*x = BreakGlassRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[137]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9417,7 +9508,7 @@ func (x *BreakGlassRequest) String() string {
 func (*BreakGlassRequest) ProtoMessage() {}
 
 func (x *BreakGlassRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[137]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9430,7 +9521,7 @@ func (x *BreakGlassRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BreakGlassRequest.ProtoReflect.Descriptor instead.
 func (*BreakGlassRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{137}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *BreakGlassRequest) GetGroup() string {
@@ -9481,7 +9572,7 @@ type BreakGlassResponse struct {
 
 func (x *BreakGlassResponse) Reset() {
 	*x = BreakGlassResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[138]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9493,7 +9584,7 @@ func (x *BreakGlassResponse) String() string {
 func (*BreakGlassResponse) ProtoMessage() {}
 
 func (x *BreakGlassResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[138]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9506,7 +9597,7 @@ func (x *BreakGlassResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BreakGlassResponse.ProtoReflect.Descriptor instead.
 func (*BreakGlassResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{138}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *BreakGlassResponse) GetResource() string {
@@ -9555,7 +9646,7 @@ type StandsRequest struct {
 
 func (x *StandsRequest) Reset() {
 	*x = StandsRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[139]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9567,7 +9658,7 @@ func (x *StandsRequest) String() string {
 func (*StandsRequest) ProtoMessage() {}
 
 func (x *StandsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[139]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9580,7 +9671,7 @@ func (x *StandsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandsRequest.ProtoReflect.Descriptor instead.
 func (*StandsRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{139}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *StandsRequest) GetGroup() string {
@@ -9614,7 +9705,7 @@ type StandsResponse struct {
 
 func (x *StandsResponse) Reset() {
 	*x = StandsResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[140]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9626,7 +9717,7 @@ func (x *StandsResponse) String() string {
 func (*StandsResponse) ProtoMessage() {}
 
 func (x *StandsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[140]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9639,7 +9730,7 @@ func (x *StandsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandsResponse.ProtoReflect.Descriptor instead.
 func (*StandsResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{140}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *StandsResponse) GetLeft() *durationpb.Duration {
@@ -10393,7 +10484,11 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x0fon_control_loss\x18\x06 \x01(\tR\ronControlLoss\x12.\n" +
 	"\amembers\x18\a \x03(\v2\x14.forestall.v1.MemberR\amembers\x12\x1a\n" +
 	"\brevision\x18\b \x01(\x04R\brevision\x12;\n" +
-	"\bwatchdog\x18\xde\x02 \x01(\v2\x1e.forestall.v1.WatchdogResponseR\bwatchdogJ\x04\b\x04\x10\x05\"\x7f\n" +
+	"\bwatchdog\x18\xde\x02 \x01(\v2\x1e.forestall.v1.WatchdogResponseR\bwatchdogJ\x04\b\x04\x10\x05\"K\n" +
+	"\x11KeepLeasesRequest\x126\n" +
+	"\brenewals\x18\x01 \x03(\v2\x1a.forestall.v1.RenewRequestR\brenewals\"K\n" +
+	"\x12KeepLeasesResponse\x125\n" +
+	"\aresults\x18\x01 \x03(\v2\x1b.forestall.v1.RenewResponseR\aresults\"\x7f\n" +
 	"\x0ePromiseRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12+\n" +
@@ -10494,10 +10589,12 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x05Watch\x12\x1a.forestall.v1.WatchRequest\x1a\x1b.forestall.v1.WatchResponse0\x012Q\n" +
 	"\n" +
 	"Enrollment\x12C\n" +
-	"\x06Enroll\x12\x1b.forestall.v1.EnrollRequest\x1a\x1c.forestall.v1.EnrollResponse2\xf0\x01\n" +
+	"\x06Enroll\x12\x1b.forestall.v1.EnrollRequest\x1a\x1c.forestall.v1.EnrollResponse2\xc5\x02\n" +
 	"\tAgentLink\x12J\n" +
 	"\aConnect\x12\x1c.forestall.v1.ConnectRequest\x1a\x1d.forestall.v1.ConnectResponse(\x010\x01\x12@\n" +
-	"\x05Renew\x12\x1a.forestall.v1.RenewRequest\x1a\x1b.forestall.v1.RenewResponse\x12U\n" +
+	"\x05Renew\x12\x1a.forestall.v1.RenewRequest\x1a\x1b.forestall.v1.RenewResponse\x12S\n" +
+	"\n" +
+	"KeepLeases\x12\x1f.forestall.v1.KeepLeasesRequest\x1a .forestall.v1.KeepLeasesResponse(\x010\x01\x12U\n" +
 	"\fFetchHistory\x12!.forestall.v1.FetchHistoryRequest\x1a\".forestall.v1.FetchHistoryResponse2\x9c\x05\n" +
 	"\tAgentPeer\x12F\n" +
 	"\aPromise\x12\x1c.forestall.v1.PromiseRequest\x1a\x1d.forestall.v1.PromiseResponse\x12C\n" +
@@ -10524,7 +10621,7 @@ func file_forestall_v1_forestall_proto_rawDescGZIP() []byte {
 }
 
 var file_forestall_v1_forestall_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_forestall_v1_forestall_proto_msgTypes = make([]protoimpl.MessageInfo, 145)
+var file_forestall_v1_forestall_proto_msgTypes = make([]protoimpl.MessageInfo, 147)
 var file_forestall_v1_forestall_proto_goTypes = []any{
 	(Disposition)(0),                    // 0: forestall.v1.Disposition
 	(*FetchHistoryRequest)(nil),         // 1: forestall.v1.FetchHistoryRequest
@@ -10660,166 +10757,168 @@ var file_forestall_v1_forestall_proto_goTypes = []any{
 	(*Redirect)(nil),                    // 131: forestall.v1.Redirect
 	(*RenewRequest)(nil),                // 132: forestall.v1.RenewRequest
 	(*RenewResponse)(nil),               // 133: forestall.v1.RenewResponse
-	(*PromiseRequest)(nil),              // 134: forestall.v1.PromiseRequest
-	(*PromiseResponse)(nil),             // 135: forestall.v1.PromiseResponse
-	(*AcquitRequest)(nil),               // 136: forestall.v1.AcquitRequest
-	(*AcquitResponse)(nil),              // 137: forestall.v1.AcquitResponse
-	(*BreakGlassRequest)(nil),           // 138: forestall.v1.BreakGlassRequest
-	(*BreakGlassResponse)(nil),          // 139: forestall.v1.BreakGlassResponse
-	(*StandsRequest)(nil),               // 140: forestall.v1.StandsRequest
-	(*StandsResponse)(nil),              // 141: forestall.v1.StandsResponse
-	nil,                                 // 142: forestall.v1.StartOperationRequest.WeightsEntry
-	nil,                                 // 143: forestall.v1.Hello.EpochsEntry
-	nil,                                 // 144: forestall.v1.Hello.LabelsEntry
-	nil,                                 // 145: forestall.v1.NearShares.SharesEntry
-	(*Observed)(nil),                    // 146: forestall.v1.Observed
-	(*durationpb.Duration)(nil),         // 147: google.protobuf.Duration
-	(*Hold)(nil),                        // 148: forestall.v1.Hold
-	(*Storm)(nil),                       // 149: forestall.v1.Storm
-	(*Server)(nil),                      // 150: forestall.v1.Server
-	(*timestamppb.Timestamp)(nil),       // 151: google.protobuf.Timestamp
-	(*Alert)(nil),                       // 152: forestall.v1.Alert
-	(*Environment)(nil),                 // 153: forestall.v1.Environment
-	(*Group)(nil),                       // 154: forestall.v1.Group
-	(*Decision)(nil),                    // 155: forestall.v1.Decision
-	(*Operation)(nil),                   // 156: forestall.v1.Operation
-	(*NeedlessMoves)(nil),               // 157: forestall.v1.NeedlessMoves
-	(*GroupSpec)(nil),                   // 158: forestall.v1.GroupSpec
-	(*SpecChange)(nil),                  // 159: forestall.v1.SpecChange
-	(*Resource)(nil),                    // 160: forestall.v1.Resource
-	(*RolloutSpec)(nil),                 // 161: forestall.v1.RolloutSpec
-	(*RestoreTarget)(nil),               // 162: forestall.v1.RestoreTarget
-	(*Outcome)(nil),                     // 163: forestall.v1.Outcome
-	(*Model)(nil),                       // 164: forestall.v1.Model
-	(*Alarm)(nil),                       // 165: forestall.v1.Alarm
-	(*FailureScore)(nil),                // 166: forestall.v1.FailureScore
-	(*Evidence)(nil),                    // 167: forestall.v1.Evidence
-	(*WatchedSeries)(nil),               // 168: forestall.v1.WatchedSeries
-	(*Node)(nil),                        // 169: forestall.v1.Node
-	(*LostWeight)(nil),                  // 170: forestall.v1.LostWeight
-	(*NearWork)(nil),                    // 171: forestall.v1.NearWork
-	(*Protection)(nil),                  // 172: forestall.v1.Protection
-	(*JoinToken)(nil),                   // 173: forestall.v1.JoinToken
-	(*Event)(nil),                       // 174: forestall.v1.Event
-	(*RouterStatus)(nil),                // 175: forestall.v1.RouterStatus
-	(*HostReport)(nil),                  // 176: forestall.v1.HostReport
-	(*ForecastReport)(nil),              // 177: forestall.v1.ForecastReport
-	(*NodeUsage)(nil),                   // 178: forestall.v1.NodeUsage
-	(*Heartbeat)(nil),                   // 179: forestall.v1.Heartbeat
-	(*RouteSummary)(nil),                // 180: forestall.v1.RouteSummary
-	(*Position)(nil),                    // 181: forestall.v1.Position
-	(*Route)(nil),                       // 182: forestall.v1.Route
-	(*Synchrony)(nil),                   // 183: forestall.v1.Synchrony
-	(*VMTask)(nil),                      // 184: forestall.v1.VMTask
-	(*ForecastAdjustments)(nil),         // 185: forestall.v1.ForecastAdjustments
-	(*WatchdogRequest)(nil),             // 186: forestall.v1.WatchdogRequest
-	(*WatchdogResponse)(nil),            // 187: forestall.v1.WatchdogResponse
-	(*ReleaseWatchdogRequest)(nil),      // 188: forestall.v1.ReleaseWatchdogRequest
-	(*ReleaseWatchdogResponse)(nil),     // 189: forestall.v1.ReleaseWatchdogResponse
+	(*KeepLeasesRequest)(nil),           // 134: forestall.v1.KeepLeasesRequest
+	(*KeepLeasesResponse)(nil),          // 135: forestall.v1.KeepLeasesResponse
+	(*PromiseRequest)(nil),              // 136: forestall.v1.PromiseRequest
+	(*PromiseResponse)(nil),             // 137: forestall.v1.PromiseResponse
+	(*AcquitRequest)(nil),               // 138: forestall.v1.AcquitRequest
+	(*AcquitResponse)(nil),              // 139: forestall.v1.AcquitResponse
+	(*BreakGlassRequest)(nil),           // 140: forestall.v1.BreakGlassRequest
+	(*BreakGlassResponse)(nil),          // 141: forestall.v1.BreakGlassResponse
+	(*StandsRequest)(nil),               // 142: forestall.v1.StandsRequest
+	(*StandsResponse)(nil),              // 143: forestall.v1.StandsResponse
+	nil,                                 // 144: forestall.v1.StartOperationRequest.WeightsEntry
+	nil,                                 // 145: forestall.v1.Hello.EpochsEntry
+	nil,                                 // 146: forestall.v1.Hello.LabelsEntry
+	nil,                                 // 147: forestall.v1.NearShares.SharesEntry
+	(*Observed)(nil),                    // 148: forestall.v1.Observed
+	(*durationpb.Duration)(nil),         // 149: google.protobuf.Duration
+	(*Hold)(nil),                        // 150: forestall.v1.Hold
+	(*Storm)(nil),                       // 151: forestall.v1.Storm
+	(*Server)(nil),                      // 152: forestall.v1.Server
+	(*timestamppb.Timestamp)(nil),       // 153: google.protobuf.Timestamp
+	(*Alert)(nil),                       // 154: forestall.v1.Alert
+	(*Environment)(nil),                 // 155: forestall.v1.Environment
+	(*Group)(nil),                       // 156: forestall.v1.Group
+	(*Decision)(nil),                    // 157: forestall.v1.Decision
+	(*Operation)(nil),                   // 158: forestall.v1.Operation
+	(*NeedlessMoves)(nil),               // 159: forestall.v1.NeedlessMoves
+	(*GroupSpec)(nil),                   // 160: forestall.v1.GroupSpec
+	(*SpecChange)(nil),                  // 161: forestall.v1.SpecChange
+	(*Resource)(nil),                    // 162: forestall.v1.Resource
+	(*RolloutSpec)(nil),                 // 163: forestall.v1.RolloutSpec
+	(*RestoreTarget)(nil),               // 164: forestall.v1.RestoreTarget
+	(*Outcome)(nil),                     // 165: forestall.v1.Outcome
+	(*Model)(nil),                       // 166: forestall.v1.Model
+	(*Alarm)(nil),                       // 167: forestall.v1.Alarm
+	(*FailureScore)(nil),                // 168: forestall.v1.FailureScore
+	(*Evidence)(nil),                    // 169: forestall.v1.Evidence
+	(*WatchedSeries)(nil),               // 170: forestall.v1.WatchedSeries
+	(*Node)(nil),                        // 171: forestall.v1.Node
+	(*LostWeight)(nil),                  // 172: forestall.v1.LostWeight
+	(*NearWork)(nil),                    // 173: forestall.v1.NearWork
+	(*Protection)(nil),                  // 174: forestall.v1.Protection
+	(*JoinToken)(nil),                   // 175: forestall.v1.JoinToken
+	(*Event)(nil),                       // 176: forestall.v1.Event
+	(*RouterStatus)(nil),                // 177: forestall.v1.RouterStatus
+	(*HostReport)(nil),                  // 178: forestall.v1.HostReport
+	(*ForecastReport)(nil),              // 179: forestall.v1.ForecastReport
+	(*NodeUsage)(nil),                   // 180: forestall.v1.NodeUsage
+	(*Heartbeat)(nil),                   // 181: forestall.v1.Heartbeat
+	(*RouteSummary)(nil),                // 182: forestall.v1.RouteSummary
+	(*Position)(nil),                    // 183: forestall.v1.Position
+	(*Route)(nil),                       // 184: forestall.v1.Route
+	(*Synchrony)(nil),                   // 185: forestall.v1.Synchrony
+	(*VMTask)(nil),                      // 186: forestall.v1.VMTask
+	(*ForecastAdjustments)(nil),         // 187: forestall.v1.ForecastAdjustments
+	(*WatchdogRequest)(nil),             // 188: forestall.v1.WatchdogRequest
+	(*WatchdogResponse)(nil),            // 189: forestall.v1.WatchdogResponse
+	(*ReleaseWatchdogRequest)(nil),      // 190: forestall.v1.ReleaseWatchdogRequest
+	(*ReleaseWatchdogResponse)(nil),     // 191: forestall.v1.ReleaseWatchdogResponse
 }
 var file_forestall_v1_forestall_proto_depIdxs = []int32{
-	146, // 0: forestall.v1.GetReplicationResponse.observed:type_name -> forestall.v1.Observed
-	147, // 1: forestall.v1.GetReplicationResponse.age:type_name -> google.protobuf.Duration
-	148, // 2: forestall.v1.GetStatusResponse.holds:type_name -> forestall.v1.Hold
-	149, // 3: forestall.v1.GetStatusResponse.storms:type_name -> forestall.v1.Storm
-	150, // 4: forestall.v1.GetStatusResponse.servers:type_name -> forestall.v1.Server
-	151, // 5: forestall.v1.GetStatusResponse.at:type_name -> google.protobuf.Timestamp
-	152, // 6: forestall.v1.GetStatusResponse.alert_list:type_name -> forestall.v1.Alert
+	148, // 0: forestall.v1.GetReplicationResponse.observed:type_name -> forestall.v1.Observed
+	149, // 1: forestall.v1.GetReplicationResponse.age:type_name -> google.protobuf.Duration
+	150, // 2: forestall.v1.GetStatusResponse.holds:type_name -> forestall.v1.Hold
+	151, // 3: forestall.v1.GetStatusResponse.storms:type_name -> forestall.v1.Storm
+	152, // 4: forestall.v1.GetStatusResponse.servers:type_name -> forestall.v1.Server
+	153, // 5: forestall.v1.GetStatusResponse.at:type_name -> google.protobuf.Timestamp
+	154, // 6: forestall.v1.GetStatusResponse.alert_list:type_name -> forestall.v1.Alert
 	11,  // 7: forestall.v1.GetStatusResponse.group_states:type_name -> forestall.v1.GroupsInState
 	11,  // 8: forestall.v1.GetStatusResponse.protection_states:type_name -> forestall.v1.GroupsInState
 	11,  // 9: forestall.v1.GetStatusResponse.config_states:type_name -> forestall.v1.GroupsInState
-	153, // 10: forestall.v1.ListEnvironmentsResponse.environments:type_name -> forestall.v1.Environment
-	153, // 11: forestall.v1.ApplyEnvironmentRequest.environment:type_name -> forestall.v1.Environment
-	153, // 12: forestall.v1.ApplyEnvironmentResponse.environment:type_name -> forestall.v1.Environment
-	154, // 13: forestall.v1.ListGroupsResponse.groups:type_name -> forestall.v1.Group
-	154, // 14: forestall.v1.GetGroupResponse.group:type_name -> forestall.v1.Group
-	155, // 15: forestall.v1.GetGroupResponse.decision:type_name -> forestall.v1.Decision
-	156, // 16: forestall.v1.GetGroupResponse.operations:type_name -> forestall.v1.Operation
-	157, // 17: forestall.v1.GetGroupResponse.needless:type_name -> forestall.v1.NeedlessMoves
-	158, // 18: forestall.v1.ApplyGroupRequest.spec:type_name -> forestall.v1.GroupSpec
-	154, // 19: forestall.v1.ApplyGroupResponse.group:type_name -> forestall.v1.Group
-	155, // 20: forestall.v1.ApplyGroupResponse.plan:type_name -> forestall.v1.Decision
-	159, // 21: forestall.v1.ApplyGroupResponse.changes:type_name -> forestall.v1.SpecChange
+	155, // 10: forestall.v1.ListEnvironmentsResponse.environments:type_name -> forestall.v1.Environment
+	155, // 11: forestall.v1.ApplyEnvironmentRequest.environment:type_name -> forestall.v1.Environment
+	155, // 12: forestall.v1.ApplyEnvironmentResponse.environment:type_name -> forestall.v1.Environment
+	156, // 13: forestall.v1.ListGroupsResponse.groups:type_name -> forestall.v1.Group
+	156, // 14: forestall.v1.GetGroupResponse.group:type_name -> forestall.v1.Group
+	157, // 15: forestall.v1.GetGroupResponse.decision:type_name -> forestall.v1.Decision
+	158, // 16: forestall.v1.GetGroupResponse.operations:type_name -> forestall.v1.Operation
+	159, // 17: forestall.v1.GetGroupResponse.needless:type_name -> forestall.v1.NeedlessMoves
+	160, // 18: forestall.v1.ApplyGroupRequest.spec:type_name -> forestall.v1.GroupSpec
+	156, // 19: forestall.v1.ApplyGroupResponse.group:type_name -> forestall.v1.Group
+	157, // 20: forestall.v1.ApplyGroupResponse.plan:type_name -> forestall.v1.Decision
+	161, // 21: forestall.v1.ApplyGroupResponse.changes:type_name -> forestall.v1.SpecChange
 	0,   // 22: forestall.v1.DeleteGroupRequest.disposition:type_name -> forestall.v1.Disposition
-	160, // 23: forestall.v1.DeleteGroupResponse.resources:type_name -> forestall.v1.Resource
-	156, // 24: forestall.v1.DeleteGroupResponse.operation:type_name -> forestall.v1.Operation
-	142, // 25: forestall.v1.StartOperationRequest.weights:type_name -> forestall.v1.StartOperationRequest.WeightsEntry
-	161, // 26: forestall.v1.StartOperationRequest.rollout:type_name -> forestall.v1.RolloutSpec
-	162, // 27: forestall.v1.StartOperationRequest.target:type_name -> forestall.v1.RestoreTarget
-	156, // 28: forestall.v1.StartOperationResponse.operation:type_name -> forestall.v1.Operation
-	155, // 29: forestall.v1.StartOperationResponse.decision:type_name -> forestall.v1.Decision
-	156, // 30: forestall.v1.ListOperationsResponse.operations:type_name -> forestall.v1.Operation
-	156, // 31: forestall.v1.GetOperationResponse.operation:type_name -> forestall.v1.Operation
-	155, // 32: forestall.v1.GetOperationResponse.decision:type_name -> forestall.v1.Decision
-	156, // 33: forestall.v1.ApproveOperationResponse.operation:type_name -> forestall.v1.Operation
-	156, // 34: forestall.v1.PauseOperationResponse.operation:type_name -> forestall.v1.Operation
-	156, // 35: forestall.v1.CancelOperationResponse.operation:type_name -> forestall.v1.Operation
-	163, // 36: forestall.v1.MarkOutcomeResponse.outcome:type_name -> forestall.v1.Outcome
-	164, // 37: forestall.v1.ListModelsResponse.models:type_name -> forestall.v1.Model
-	164, // 38: forestall.v1.GetModelResponse.model:type_name -> forestall.v1.Model
-	165, // 39: forestall.v1.GetModelResponse.alarms:type_name -> forestall.v1.Alarm
-	164, // 40: forestall.v1.AddModelResponse.model:type_name -> forestall.v1.Model
-	164, // 41: forestall.v1.PromoteModelResponse.model:type_name -> forestall.v1.Model
-	164, // 42: forestall.v1.DemoteModelResponse.model:type_name -> forestall.v1.Model
-	160, // 43: forestall.v1.ListResourcesResponse.resources:type_name -> forestall.v1.Resource
-	160, // 44: forestall.v1.GetResourceResponse.resource:type_name -> forestall.v1.Resource
-	166, // 45: forestall.v1.GetResourceResponse.score:type_name -> forestall.v1.FailureScore
-	167, // 46: forestall.v1.GetResourceResponse.evidence:type_name -> forestall.v1.Evidence
-	146, // 47: forestall.v1.GetResourceResponse.observed:type_name -> forestall.v1.Observed
-	168, // 48: forestall.v1.GetResourceResponse.watched:type_name -> forestall.v1.WatchedSeries
-	169, // 49: forestall.v1.ListNodesResponse.nodes:type_name -> forestall.v1.Node
-	169, // 50: forestall.v1.GetNodeResponse.node:type_name -> forestall.v1.Node
-	160, // 51: forestall.v1.GetNodeResponse.resources:type_name -> forestall.v1.Resource
-	148, // 52: forestall.v1.GetNodeResponse.holds:type_name -> forestall.v1.Hold
-	168, // 53: forestall.v1.GetNodeResponse.watched:type_name -> forestall.v1.WatchedSeries
-	150, // 54: forestall.v1.ListServersResponse.servers:type_name -> forestall.v1.Server
-	158, // 55: forestall.v1.PlanRequest.spec:type_name -> forestall.v1.GroupSpec
-	155, // 56: forestall.v1.PlanResponse.decisions:type_name -> forestall.v1.Decision
-	155, // 57: forestall.v1.ExplainResponse.decision:type_name -> forestall.v1.Decision
-	166, // 58: forestall.v1.ExplainResponse.scores:type_name -> forestall.v1.FailureScore
-	156, // 59: forestall.v1.ExplainResponse.operation:type_name -> forestall.v1.Operation
-	170, // 60: forestall.v1.ExplainResponse.lost_weights:type_name -> forestall.v1.LostWeight
-	171, // 61: forestall.v1.ExplainResponse.near:type_name -> forestall.v1.NearWork
-	157, // 62: forestall.v1.ExplainResponse.needless:type_name -> forestall.v1.NeedlessMoves
-	172, // 63: forestall.v1.ExplainResponse.protection:type_name -> forestall.v1.Protection
-	155, // 64: forestall.v1.ListDecisionsResponse.decisions:type_name -> forestall.v1.Decision
-	148, // 65: forestall.v1.ListHoldsResponse.holds:type_name -> forestall.v1.Hold
-	149, // 66: forestall.v1.ListHoldsResponse.storms:type_name -> forestall.v1.Storm
-	147, // 67: forestall.v1.SetHoldRequest.lasts:type_name -> google.protobuf.Duration
-	148, // 68: forestall.v1.SetHoldResponse.hold:type_name -> forestall.v1.Hold
-	147, // 69: forestall.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
-	173, // 70: forestall.v1.CreateTokenResponse.token:type_name -> forestall.v1.JoinToken
-	173, // 71: forestall.v1.ListTokensResponse.tokens:type_name -> forestall.v1.JoinToken
+	162, // 23: forestall.v1.DeleteGroupResponse.resources:type_name -> forestall.v1.Resource
+	158, // 24: forestall.v1.DeleteGroupResponse.operation:type_name -> forestall.v1.Operation
+	144, // 25: forestall.v1.StartOperationRequest.weights:type_name -> forestall.v1.StartOperationRequest.WeightsEntry
+	163, // 26: forestall.v1.StartOperationRequest.rollout:type_name -> forestall.v1.RolloutSpec
+	164, // 27: forestall.v1.StartOperationRequest.target:type_name -> forestall.v1.RestoreTarget
+	158, // 28: forestall.v1.StartOperationResponse.operation:type_name -> forestall.v1.Operation
+	157, // 29: forestall.v1.StartOperationResponse.decision:type_name -> forestall.v1.Decision
+	158, // 30: forestall.v1.ListOperationsResponse.operations:type_name -> forestall.v1.Operation
+	158, // 31: forestall.v1.GetOperationResponse.operation:type_name -> forestall.v1.Operation
+	157, // 32: forestall.v1.GetOperationResponse.decision:type_name -> forestall.v1.Decision
+	158, // 33: forestall.v1.ApproveOperationResponse.operation:type_name -> forestall.v1.Operation
+	158, // 34: forestall.v1.PauseOperationResponse.operation:type_name -> forestall.v1.Operation
+	158, // 35: forestall.v1.CancelOperationResponse.operation:type_name -> forestall.v1.Operation
+	165, // 36: forestall.v1.MarkOutcomeResponse.outcome:type_name -> forestall.v1.Outcome
+	166, // 37: forestall.v1.ListModelsResponse.models:type_name -> forestall.v1.Model
+	166, // 38: forestall.v1.GetModelResponse.model:type_name -> forestall.v1.Model
+	167, // 39: forestall.v1.GetModelResponse.alarms:type_name -> forestall.v1.Alarm
+	166, // 40: forestall.v1.AddModelResponse.model:type_name -> forestall.v1.Model
+	166, // 41: forestall.v1.PromoteModelResponse.model:type_name -> forestall.v1.Model
+	166, // 42: forestall.v1.DemoteModelResponse.model:type_name -> forestall.v1.Model
+	162, // 43: forestall.v1.ListResourcesResponse.resources:type_name -> forestall.v1.Resource
+	162, // 44: forestall.v1.GetResourceResponse.resource:type_name -> forestall.v1.Resource
+	168, // 45: forestall.v1.GetResourceResponse.score:type_name -> forestall.v1.FailureScore
+	169, // 46: forestall.v1.GetResourceResponse.evidence:type_name -> forestall.v1.Evidence
+	148, // 47: forestall.v1.GetResourceResponse.observed:type_name -> forestall.v1.Observed
+	170, // 48: forestall.v1.GetResourceResponse.watched:type_name -> forestall.v1.WatchedSeries
+	171, // 49: forestall.v1.ListNodesResponse.nodes:type_name -> forestall.v1.Node
+	171, // 50: forestall.v1.GetNodeResponse.node:type_name -> forestall.v1.Node
+	162, // 51: forestall.v1.GetNodeResponse.resources:type_name -> forestall.v1.Resource
+	150, // 52: forestall.v1.GetNodeResponse.holds:type_name -> forestall.v1.Hold
+	170, // 53: forestall.v1.GetNodeResponse.watched:type_name -> forestall.v1.WatchedSeries
+	152, // 54: forestall.v1.ListServersResponse.servers:type_name -> forestall.v1.Server
+	160, // 55: forestall.v1.PlanRequest.spec:type_name -> forestall.v1.GroupSpec
+	157, // 56: forestall.v1.PlanResponse.decisions:type_name -> forestall.v1.Decision
+	157, // 57: forestall.v1.ExplainResponse.decision:type_name -> forestall.v1.Decision
+	168, // 58: forestall.v1.ExplainResponse.scores:type_name -> forestall.v1.FailureScore
+	158, // 59: forestall.v1.ExplainResponse.operation:type_name -> forestall.v1.Operation
+	172, // 60: forestall.v1.ExplainResponse.lost_weights:type_name -> forestall.v1.LostWeight
+	173, // 61: forestall.v1.ExplainResponse.near:type_name -> forestall.v1.NearWork
+	159, // 62: forestall.v1.ExplainResponse.needless:type_name -> forestall.v1.NeedlessMoves
+	174, // 63: forestall.v1.ExplainResponse.protection:type_name -> forestall.v1.Protection
+	157, // 64: forestall.v1.ListDecisionsResponse.decisions:type_name -> forestall.v1.Decision
+	150, // 65: forestall.v1.ListHoldsResponse.holds:type_name -> forestall.v1.Hold
+	151, // 66: forestall.v1.ListHoldsResponse.storms:type_name -> forestall.v1.Storm
+	149, // 67: forestall.v1.SetHoldRequest.lasts:type_name -> google.protobuf.Duration
+	150, // 68: forestall.v1.SetHoldResponse.hold:type_name -> forestall.v1.Hold
+	149, // 69: forestall.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	175, // 70: forestall.v1.CreateTokenResponse.token:type_name -> forestall.v1.JoinToken
+	175, // 71: forestall.v1.ListTokensResponse.tokens:type_name -> forestall.v1.JoinToken
 	96,  // 72: forestall.v1.RestoreSnapshotResponse.snapshot:type_name -> forestall.v1.Snapshot
-	151, // 73: forestall.v1.Snapshot.at:type_name -> google.protobuf.Timestamp
+	153, // 73: forestall.v1.Snapshot.at:type_name -> google.protobuf.Timestamp
 	97,  // 74: forestall.v1.Snapshot.groups:type_name -> forestall.v1.SnapshotGroup
 	100, // 75: forestall.v1.AcceptGroupResponse.findings:type_name -> forestall.v1.Finding
-	174, // 76: forestall.v1.ListEventsResponse.events:type_name -> forestall.v1.Event
-	174, // 77: forestall.v1.WatchResponse.event:type_name -> forestall.v1.Event
-	166, // 78: forestall.v1.WatchResponse.score:type_name -> forestall.v1.FailureScore
+	176, // 76: forestall.v1.ListEventsResponse.events:type_name -> forestall.v1.Event
+	176, // 77: forestall.v1.WatchResponse.event:type_name -> forestall.v1.Event
+	168, // 78: forestall.v1.WatchResponse.score:type_name -> forestall.v1.FailureScore
 	110, // 79: forestall.v1.ConnectRequest.hello:type_name -> forestall.v1.Hello
 	112, // 80: forestall.v1.ConnectRequest.report:type_name -> forestall.v1.Report
 	114, // 81: forestall.v1.ConnectRequest.task:type_name -> forestall.v1.TaskUpdate
 	111, // 82: forestall.v1.ConnectRequest.holding:type_name -> forestall.v1.Holding
-	143, // 83: forestall.v1.Hello.epochs:type_name -> forestall.v1.Hello.EpochsEntry
+	145, // 83: forestall.v1.Hello.epochs:type_name -> forestall.v1.Hello.EpochsEntry
 	111, // 84: forestall.v1.Hello.holdings:type_name -> forestall.v1.Holding
-	144, // 85: forestall.v1.Hello.labels:type_name -> forestall.v1.Hello.LabelsEntry
-	160, // 86: forestall.v1.Holding.resource:type_name -> forestall.v1.Resource
-	151, // 87: forestall.v1.Report.at:type_name -> google.protobuf.Timestamp
-	167, // 88: forestall.v1.Report.evidence:type_name -> forestall.v1.Evidence
-	146, // 89: forestall.v1.Report.observed:type_name -> forestall.v1.Observed
-	175, // 90: forestall.v1.Report.routers:type_name -> forestall.v1.RouterStatus
-	176, // 91: forestall.v1.Report.host:type_name -> forestall.v1.HostReport
-	177, // 92: forestall.v1.Report.forecasts:type_name -> forestall.v1.ForecastReport
-	178, // 93: forestall.v1.Report.usage:type_name -> forestall.v1.NodeUsage
-	179, // 94: forestall.v1.Report.heartbeat:type_name -> forestall.v1.Heartbeat
-	180, // 95: forestall.v1.Report.route_summary:type_name -> forestall.v1.RouteSummary
-	179, // 96: forestall.v1.Report.cross_site_heartbeat:type_name -> forestall.v1.Heartbeat
+	146, // 85: forestall.v1.Hello.labels:type_name -> forestall.v1.Hello.LabelsEntry
+	162, // 86: forestall.v1.Holding.resource:type_name -> forestall.v1.Resource
+	153, // 87: forestall.v1.Report.at:type_name -> google.protobuf.Timestamp
+	169, // 88: forestall.v1.Report.evidence:type_name -> forestall.v1.Evidence
+	148, // 89: forestall.v1.Report.observed:type_name -> forestall.v1.Observed
+	177, // 90: forestall.v1.Report.routers:type_name -> forestall.v1.RouterStatus
+	178, // 91: forestall.v1.Report.host:type_name -> forestall.v1.HostReport
+	179, // 92: forestall.v1.Report.forecasts:type_name -> forestall.v1.ForecastReport
+	180, // 93: forestall.v1.Report.usage:type_name -> forestall.v1.NodeUsage
+	181, // 94: forestall.v1.Report.heartbeat:type_name -> forestall.v1.Heartbeat
+	182, // 95: forestall.v1.Report.route_summary:type_name -> forestall.v1.RouteSummary
+	181, // 96: forestall.v1.Report.cross_site_heartbeat:type_name -> forestall.v1.Heartbeat
 	113, // 97: forestall.v1.Report.failed_checks:type_name -> forestall.v1.FailedCheck
-	147, // 98: forestall.v1.TaskUpdate.took:type_name -> google.protobuf.Duration
-	181, // 99: forestall.v1.TaskUpdate.position:type_name -> forestall.v1.Position
+	149, // 98: forestall.v1.TaskUpdate.took:type_name -> google.protobuf.Duration
+	183, // 99: forestall.v1.TaskUpdate.position:type_name -> forestall.v1.Position
 	115, // 100: forestall.v1.TaskUpdate.takeover:type_name -> forestall.v1.TakeoverFindings
-	147, // 101: forestall.v1.TaskUpdate.paused:type_name -> google.protobuf.Duration
+	149, // 101: forestall.v1.TaskUpdate.paused:type_name -> google.protobuf.Duration
 	116, // 102: forestall.v1.TakeoverFindings.paths:type_name -> forestall.v1.VMPaths
 	118, // 103: forestall.v1.ConnectResponse.assignment:type_name -> forestall.v1.Assignment
 	123, // 104: forestall.v1.ConnectResponse.task:type_name -> forestall.v1.Task
@@ -10828,154 +10927,158 @@ var file_forestall_v1_forestall_proto_depIdxs = []int32{
 	118, // 107: forestall.v1.ConnectResponse.cross_site:type_name -> forestall.v1.Assignment
 	127, // 108: forestall.v1.ConnectResponse.valid_epochs:type_name -> forestall.v1.ValidEpochs
 	122, // 109: forestall.v1.Assignment.resources:type_name -> forestall.v1.AssignedResource
-	182, // 110: forestall.v1.Assignment.routes:type_name -> forestall.v1.Route
-	147, // 111: forestall.v1.Assignment.evidence_ttl:type_name -> google.protobuf.Duration
+	184, // 110: forestall.v1.Assignment.routes:type_name -> forestall.v1.Route
+	149, // 111: forestall.v1.Assignment.evidence_ttl:type_name -> google.protobuf.Duration
 	120, // 112: forestall.v1.Assignment.members:type_name -> forestall.v1.Member
 	119, // 113: forestall.v1.Assignment.avoided:type_name -> forestall.v1.AvoidedEndpoint
 	121, // 114: forestall.v1.Member.copies:type_name -> forestall.v1.DatabaseCopy
-	160, // 115: forestall.v1.AssignedResource.resource:type_name -> forestall.v1.Resource
-	147, // 116: forestall.v1.Task.timeout:type_name -> google.protobuf.Duration
-	181, // 117: forestall.v1.Task.min_position:type_name -> forestall.v1.Position
-	183, // 118: forestall.v1.Task.sync:type_name -> forestall.v1.Synchrony
-	184, // 119: forestall.v1.Task.vm:type_name -> forestall.v1.VMTask
-	162, // 120: forestall.v1.Task.target:type_name -> forestall.v1.RestoreTarget
+	162, // 115: forestall.v1.AssignedResource.resource:type_name -> forestall.v1.Resource
+	149, // 116: forestall.v1.Task.timeout:type_name -> google.protobuf.Duration
+	183, // 117: forestall.v1.Task.min_position:type_name -> forestall.v1.Position
+	185, // 118: forestall.v1.Task.sync:type_name -> forestall.v1.Synchrony
+	186, // 119: forestall.v1.Task.vm:type_name -> forestall.v1.VMTask
+	164, // 120: forestall.v1.Task.target:type_name -> forestall.v1.RestoreTarget
 	130, // 121: forestall.v1.ReportAck.scores:type_name -> forestall.v1.EndpointScore
 	129, // 122: forestall.v1.ReportAck.near:type_name -> forestall.v1.NearShares
 	126, // 123: forestall.v1.ReportAck.hand_overs:type_name -> forestall.v1.HandOver
 	125, // 124: forestall.v1.ReportAck.diversions:type_name -> forestall.v1.Diversion
-	185, // 125: forestall.v1.ReportAck.forecast_adjustments:type_name -> forestall.v1.ForecastAdjustments
+	187, // 125: forestall.v1.ReportAck.forecast_adjustments:type_name -> forestall.v1.ForecastAdjustments
 	128, // 126: forestall.v1.ValidEpochs.epochs:type_name -> forestall.v1.ValidEpoch
-	147, // 127: forestall.v1.ValidEpoch.ttl:type_name -> google.protobuf.Duration
-	145, // 128: forestall.v1.NearShares.shares:type_name -> forestall.v1.NearShares.SharesEntry
-	186, // 129: forestall.v1.RenewRequest.watchdog:type_name -> forestall.v1.WatchdogRequest
-	147, // 130: forestall.v1.RenewResponse.ttl:type_name -> google.protobuf.Duration
+	149, // 127: forestall.v1.ValidEpoch.ttl:type_name -> google.protobuf.Duration
+	147, // 128: forestall.v1.NearShares.shares:type_name -> forestall.v1.NearShares.SharesEntry
+	188, // 129: forestall.v1.RenewRequest.watchdog:type_name -> forestall.v1.WatchdogRequest
+	149, // 130: forestall.v1.RenewResponse.ttl:type_name -> google.protobuf.Duration
 	120, // 131: forestall.v1.RenewResponse.members:type_name -> forestall.v1.Member
-	187, // 132: forestall.v1.RenewResponse.watchdog:type_name -> forestall.v1.WatchdogResponse
-	147, // 133: forestall.v1.PromiseRequest.ttl:type_name -> google.protobuf.Duration
-	147, // 134: forestall.v1.StandsResponse.left:type_name -> google.protobuf.Duration
-	9,   // 135: forestall.v1.ControlPlane.GetStatus:input_type -> forestall.v1.GetStatusRequest
-	12,  // 136: forestall.v1.ControlPlane.ListEnvironments:input_type -> forestall.v1.ListEnvironmentsRequest
-	14,  // 137: forestall.v1.ControlPlane.ApplyEnvironment:input_type -> forestall.v1.ApplyEnvironmentRequest
-	16,  // 138: forestall.v1.ControlPlane.DeleteEnvironment:input_type -> forestall.v1.DeleteEnvironmentRequest
-	18,  // 139: forestall.v1.ControlPlane.ListGroups:input_type -> forestall.v1.ListGroupsRequest
-	20,  // 140: forestall.v1.ControlPlane.GetGroup:input_type -> forestall.v1.GetGroupRequest
-	22,  // 141: forestall.v1.ControlPlane.ApplyGroup:input_type -> forestall.v1.ApplyGroupRequest
-	24,  // 142: forestall.v1.ControlPlane.DeleteGroup:input_type -> forestall.v1.DeleteGroupRequest
-	26,  // 143: forestall.v1.ControlPlane.StartOperation:input_type -> forestall.v1.StartOperationRequest
-	28,  // 144: forestall.v1.ControlPlane.ListOperations:input_type -> forestall.v1.ListOperationsRequest
-	30,  // 145: forestall.v1.ControlPlane.GetOperation:input_type -> forestall.v1.GetOperationRequest
-	32,  // 146: forestall.v1.ControlPlane.ApproveOperation:input_type -> forestall.v1.ApproveOperationRequest
-	34,  // 147: forestall.v1.ControlPlane.PauseOperation:input_type -> forestall.v1.PauseOperationRequest
-	36,  // 148: forestall.v1.ControlPlane.CancelOperation:input_type -> forestall.v1.CancelOperationRequest
-	38,  // 149: forestall.v1.ControlPlane.MarkOutcome:input_type -> forestall.v1.MarkOutcomeRequest
-	40,  // 150: forestall.v1.ControlPlane.ListModels:input_type -> forestall.v1.ListModelsRequest
-	42,  // 151: forestall.v1.ControlPlane.GetModel:input_type -> forestall.v1.GetModelRequest
-	44,  // 152: forestall.v1.ControlPlane.AddModel:input_type -> forestall.v1.AddModelRequest
-	46,  // 153: forestall.v1.ControlPlane.PromoteModel:input_type -> forestall.v1.PromoteModelRequest
-	48,  // 154: forestall.v1.ControlPlane.DemoteModel:input_type -> forestall.v1.DemoteModelRequest
-	50,  // 155: forestall.v1.ControlPlane.ListResources:input_type -> forestall.v1.ListResourcesRequest
-	52,  // 156: forestall.v1.ControlPlane.GetResource:input_type -> forestall.v1.GetResourceRequest
-	54,  // 157: forestall.v1.ControlPlane.ListNodes:input_type -> forestall.v1.ListNodesRequest
-	56,  // 158: forestall.v1.ControlPlane.GetNode:input_type -> forestall.v1.GetNodeRequest
-	58,  // 159: forestall.v1.ControlPlane.RemoveNode:input_type -> forestall.v1.RemoveNodeRequest
-	60,  // 160: forestall.v1.ControlPlane.PowerOnNode:input_type -> forestall.v1.PowerOnNodeRequest
-	62,  // 161: forestall.v1.ControlPlane.ListServers:input_type -> forestall.v1.ListServersRequest
-	64,  // 162: forestall.v1.ControlPlane.RemoveServer:input_type -> forestall.v1.RemoveServerRequest
-	66,  // 163: forestall.v1.ControlPlane.TransferLeadership:input_type -> forestall.v1.TransferLeadershipRequest
-	68,  // 164: forestall.v1.ControlPlane.RaiseFeatureVersion:input_type -> forestall.v1.RaiseFeatureVersionRequest
-	70,  // 165: forestall.v1.ControlPlane.Plan:input_type -> forestall.v1.PlanRequest
-	72,  // 166: forestall.v1.ControlPlane.Explain:input_type -> forestall.v1.ExplainRequest
-	74,  // 167: forestall.v1.ControlPlane.ListDecisions:input_type -> forestall.v1.ListDecisionsRequest
-	76,  // 168: forestall.v1.ControlPlane.ListHolds:input_type -> forestall.v1.ListHoldsRequest
-	78,  // 169: forestall.v1.ControlPlane.SetHold:input_type -> forestall.v1.SetHoldRequest
-	80,  // 170: forestall.v1.ControlPlane.LiftHold:input_type -> forestall.v1.LiftHoldRequest
-	82,  // 171: forestall.v1.ControlPlane.ClearStorm:input_type -> forestall.v1.ClearStormRequest
-	84,  // 172: forestall.v1.ControlPlane.CreateToken:input_type -> forestall.v1.CreateTokenRequest
-	86,  // 173: forestall.v1.ControlPlane.ListTokens:input_type -> forestall.v1.ListTokensRequest
-	88,  // 174: forestall.v1.ControlPlane.RevokeToken:input_type -> forestall.v1.RevokeTokenRequest
-	103, // 175: forestall.v1.ControlPlane.ListEvents:input_type -> forestall.v1.ListEventsRequest
-	90,  // 176: forestall.v1.ControlPlane.SaveSnapshot:input_type -> forestall.v1.SaveSnapshotRequest
-	92,  // 177: forestall.v1.ControlPlane.StageSnapshot:input_type -> forestall.v1.StageSnapshotRequest
-	94,  // 178: forestall.v1.ControlPlane.RestoreSnapshot:input_type -> forestall.v1.RestoreSnapshotRequest
-	98,  // 179: forestall.v1.ControlPlane.AcceptGroup:input_type -> forestall.v1.AcceptGroupRequest
-	101, // 180: forestall.v1.ControlPlane.WaiveNode:input_type -> forestall.v1.WaiveNodeRequest
-	105, // 181: forestall.v1.ControlPlane.Watch:input_type -> forestall.v1.WatchRequest
-	107, // 182: forestall.v1.Enrollment.Enroll:input_type -> forestall.v1.EnrollRequest
-	109, // 183: forestall.v1.AgentLink.Connect:input_type -> forestall.v1.ConnectRequest
-	132, // 184: forestall.v1.AgentLink.Renew:input_type -> forestall.v1.RenewRequest
-	1,   // 185: forestall.v1.AgentLink.FetchHistory:input_type -> forestall.v1.FetchHistoryRequest
-	134, // 186: forestall.v1.AgentPeer.Promise:input_type -> forestall.v1.PromiseRequest
-	136, // 187: forestall.v1.AgentPeer.Acquit:input_type -> forestall.v1.AcquitRequest
-	140, // 188: forestall.v1.AgentPeer.Stands:input_type -> forestall.v1.StandsRequest
-	138, // 189: forestall.v1.AgentPeer.BreakGlass:input_type -> forestall.v1.BreakGlassRequest
-	7,   // 190: forestall.v1.AgentPeer.GetReplication:input_type -> forestall.v1.GetReplicationRequest
-	188, // 191: forestall.v1.AgentPeer.ReleaseWatchdog:input_type -> forestall.v1.ReleaseWatchdogRequest
-	5,   // 192: forestall.v1.AgentPeer.GetMetrics:input_type -> forestall.v1.GetMetricsRequest
-	3,   // 193: forestall.v1.AgentPeer.GetGroupHistory:input_type -> forestall.v1.GetGroupHistoryRequest
-	10,  // 194: forestall.v1.ControlPlane.GetStatus:output_type -> forestall.v1.GetStatusResponse
-	13,  // 195: forestall.v1.ControlPlane.ListEnvironments:output_type -> forestall.v1.ListEnvironmentsResponse
-	15,  // 196: forestall.v1.ControlPlane.ApplyEnvironment:output_type -> forestall.v1.ApplyEnvironmentResponse
-	17,  // 197: forestall.v1.ControlPlane.DeleteEnvironment:output_type -> forestall.v1.DeleteEnvironmentResponse
-	19,  // 198: forestall.v1.ControlPlane.ListGroups:output_type -> forestall.v1.ListGroupsResponse
-	21,  // 199: forestall.v1.ControlPlane.GetGroup:output_type -> forestall.v1.GetGroupResponse
-	23,  // 200: forestall.v1.ControlPlane.ApplyGroup:output_type -> forestall.v1.ApplyGroupResponse
-	25,  // 201: forestall.v1.ControlPlane.DeleteGroup:output_type -> forestall.v1.DeleteGroupResponse
-	27,  // 202: forestall.v1.ControlPlane.StartOperation:output_type -> forestall.v1.StartOperationResponse
-	29,  // 203: forestall.v1.ControlPlane.ListOperations:output_type -> forestall.v1.ListOperationsResponse
-	31,  // 204: forestall.v1.ControlPlane.GetOperation:output_type -> forestall.v1.GetOperationResponse
-	33,  // 205: forestall.v1.ControlPlane.ApproveOperation:output_type -> forestall.v1.ApproveOperationResponse
-	35,  // 206: forestall.v1.ControlPlane.PauseOperation:output_type -> forestall.v1.PauseOperationResponse
-	37,  // 207: forestall.v1.ControlPlane.CancelOperation:output_type -> forestall.v1.CancelOperationResponse
-	39,  // 208: forestall.v1.ControlPlane.MarkOutcome:output_type -> forestall.v1.MarkOutcomeResponse
-	41,  // 209: forestall.v1.ControlPlane.ListModels:output_type -> forestall.v1.ListModelsResponse
-	43,  // 210: forestall.v1.ControlPlane.GetModel:output_type -> forestall.v1.GetModelResponse
-	45,  // 211: forestall.v1.ControlPlane.AddModel:output_type -> forestall.v1.AddModelResponse
-	47,  // 212: forestall.v1.ControlPlane.PromoteModel:output_type -> forestall.v1.PromoteModelResponse
-	49,  // 213: forestall.v1.ControlPlane.DemoteModel:output_type -> forestall.v1.DemoteModelResponse
-	51,  // 214: forestall.v1.ControlPlane.ListResources:output_type -> forestall.v1.ListResourcesResponse
-	53,  // 215: forestall.v1.ControlPlane.GetResource:output_type -> forestall.v1.GetResourceResponse
-	55,  // 216: forestall.v1.ControlPlane.ListNodes:output_type -> forestall.v1.ListNodesResponse
-	57,  // 217: forestall.v1.ControlPlane.GetNode:output_type -> forestall.v1.GetNodeResponse
-	59,  // 218: forestall.v1.ControlPlane.RemoveNode:output_type -> forestall.v1.RemoveNodeResponse
-	61,  // 219: forestall.v1.ControlPlane.PowerOnNode:output_type -> forestall.v1.PowerOnNodeResponse
-	63,  // 220: forestall.v1.ControlPlane.ListServers:output_type -> forestall.v1.ListServersResponse
-	65,  // 221: forestall.v1.ControlPlane.RemoveServer:output_type -> forestall.v1.RemoveServerResponse
-	67,  // 222: forestall.v1.ControlPlane.TransferLeadership:output_type -> forestall.v1.TransferLeadershipResponse
-	69,  // 223: forestall.v1.ControlPlane.RaiseFeatureVersion:output_type -> forestall.v1.RaiseFeatureVersionResponse
-	71,  // 224: forestall.v1.ControlPlane.Plan:output_type -> forestall.v1.PlanResponse
-	73,  // 225: forestall.v1.ControlPlane.Explain:output_type -> forestall.v1.ExplainResponse
-	75,  // 226: forestall.v1.ControlPlane.ListDecisions:output_type -> forestall.v1.ListDecisionsResponse
-	77,  // 227: forestall.v1.ControlPlane.ListHolds:output_type -> forestall.v1.ListHoldsResponse
-	79,  // 228: forestall.v1.ControlPlane.SetHold:output_type -> forestall.v1.SetHoldResponse
-	81,  // 229: forestall.v1.ControlPlane.LiftHold:output_type -> forestall.v1.LiftHoldResponse
-	83,  // 230: forestall.v1.ControlPlane.ClearStorm:output_type -> forestall.v1.ClearStormResponse
-	85,  // 231: forestall.v1.ControlPlane.CreateToken:output_type -> forestall.v1.CreateTokenResponse
-	87,  // 232: forestall.v1.ControlPlane.ListTokens:output_type -> forestall.v1.ListTokensResponse
-	89,  // 233: forestall.v1.ControlPlane.RevokeToken:output_type -> forestall.v1.RevokeTokenResponse
-	104, // 234: forestall.v1.ControlPlane.ListEvents:output_type -> forestall.v1.ListEventsResponse
-	91,  // 235: forestall.v1.ControlPlane.SaveSnapshot:output_type -> forestall.v1.SaveSnapshotResponse
-	93,  // 236: forestall.v1.ControlPlane.StageSnapshot:output_type -> forestall.v1.StageSnapshotResponse
-	95,  // 237: forestall.v1.ControlPlane.RestoreSnapshot:output_type -> forestall.v1.RestoreSnapshotResponse
-	99,  // 238: forestall.v1.ControlPlane.AcceptGroup:output_type -> forestall.v1.AcceptGroupResponse
-	102, // 239: forestall.v1.ControlPlane.WaiveNode:output_type -> forestall.v1.WaiveNodeResponse
-	106, // 240: forestall.v1.ControlPlane.Watch:output_type -> forestall.v1.WatchResponse
-	108, // 241: forestall.v1.Enrollment.Enroll:output_type -> forestall.v1.EnrollResponse
-	117, // 242: forestall.v1.AgentLink.Connect:output_type -> forestall.v1.ConnectResponse
-	133, // 243: forestall.v1.AgentLink.Renew:output_type -> forestall.v1.RenewResponse
-	2,   // 244: forestall.v1.AgentLink.FetchHistory:output_type -> forestall.v1.FetchHistoryResponse
-	135, // 245: forestall.v1.AgentPeer.Promise:output_type -> forestall.v1.PromiseResponse
-	137, // 246: forestall.v1.AgentPeer.Acquit:output_type -> forestall.v1.AcquitResponse
-	141, // 247: forestall.v1.AgentPeer.Stands:output_type -> forestall.v1.StandsResponse
-	139, // 248: forestall.v1.AgentPeer.BreakGlass:output_type -> forestall.v1.BreakGlassResponse
-	8,   // 249: forestall.v1.AgentPeer.GetReplication:output_type -> forestall.v1.GetReplicationResponse
-	189, // 250: forestall.v1.AgentPeer.ReleaseWatchdog:output_type -> forestall.v1.ReleaseWatchdogResponse
-	6,   // 251: forestall.v1.AgentPeer.GetMetrics:output_type -> forestall.v1.GetMetricsResponse
-	4,   // 252: forestall.v1.AgentPeer.GetGroupHistory:output_type -> forestall.v1.GetGroupHistoryResponse
-	194, // [194:253] is the sub-list for method output_type
-	135, // [135:194] is the sub-list for method input_type
-	135, // [135:135] is the sub-list for extension type_name
-	135, // [135:135] is the sub-list for extension extendee
-	0,   // [0:135] is the sub-list for field type_name
+	189, // 132: forestall.v1.RenewResponse.watchdog:type_name -> forestall.v1.WatchdogResponse
+	132, // 133: forestall.v1.KeepLeasesRequest.renewals:type_name -> forestall.v1.RenewRequest
+	133, // 134: forestall.v1.KeepLeasesResponse.results:type_name -> forestall.v1.RenewResponse
+	149, // 135: forestall.v1.PromiseRequest.ttl:type_name -> google.protobuf.Duration
+	149, // 136: forestall.v1.StandsResponse.left:type_name -> google.protobuf.Duration
+	9,   // 137: forestall.v1.ControlPlane.GetStatus:input_type -> forestall.v1.GetStatusRequest
+	12,  // 138: forestall.v1.ControlPlane.ListEnvironments:input_type -> forestall.v1.ListEnvironmentsRequest
+	14,  // 139: forestall.v1.ControlPlane.ApplyEnvironment:input_type -> forestall.v1.ApplyEnvironmentRequest
+	16,  // 140: forestall.v1.ControlPlane.DeleteEnvironment:input_type -> forestall.v1.DeleteEnvironmentRequest
+	18,  // 141: forestall.v1.ControlPlane.ListGroups:input_type -> forestall.v1.ListGroupsRequest
+	20,  // 142: forestall.v1.ControlPlane.GetGroup:input_type -> forestall.v1.GetGroupRequest
+	22,  // 143: forestall.v1.ControlPlane.ApplyGroup:input_type -> forestall.v1.ApplyGroupRequest
+	24,  // 144: forestall.v1.ControlPlane.DeleteGroup:input_type -> forestall.v1.DeleteGroupRequest
+	26,  // 145: forestall.v1.ControlPlane.StartOperation:input_type -> forestall.v1.StartOperationRequest
+	28,  // 146: forestall.v1.ControlPlane.ListOperations:input_type -> forestall.v1.ListOperationsRequest
+	30,  // 147: forestall.v1.ControlPlane.GetOperation:input_type -> forestall.v1.GetOperationRequest
+	32,  // 148: forestall.v1.ControlPlane.ApproveOperation:input_type -> forestall.v1.ApproveOperationRequest
+	34,  // 149: forestall.v1.ControlPlane.PauseOperation:input_type -> forestall.v1.PauseOperationRequest
+	36,  // 150: forestall.v1.ControlPlane.CancelOperation:input_type -> forestall.v1.CancelOperationRequest
+	38,  // 151: forestall.v1.ControlPlane.MarkOutcome:input_type -> forestall.v1.MarkOutcomeRequest
+	40,  // 152: forestall.v1.ControlPlane.ListModels:input_type -> forestall.v1.ListModelsRequest
+	42,  // 153: forestall.v1.ControlPlane.GetModel:input_type -> forestall.v1.GetModelRequest
+	44,  // 154: forestall.v1.ControlPlane.AddModel:input_type -> forestall.v1.AddModelRequest
+	46,  // 155: forestall.v1.ControlPlane.PromoteModel:input_type -> forestall.v1.PromoteModelRequest
+	48,  // 156: forestall.v1.ControlPlane.DemoteModel:input_type -> forestall.v1.DemoteModelRequest
+	50,  // 157: forestall.v1.ControlPlane.ListResources:input_type -> forestall.v1.ListResourcesRequest
+	52,  // 158: forestall.v1.ControlPlane.GetResource:input_type -> forestall.v1.GetResourceRequest
+	54,  // 159: forestall.v1.ControlPlane.ListNodes:input_type -> forestall.v1.ListNodesRequest
+	56,  // 160: forestall.v1.ControlPlane.GetNode:input_type -> forestall.v1.GetNodeRequest
+	58,  // 161: forestall.v1.ControlPlane.RemoveNode:input_type -> forestall.v1.RemoveNodeRequest
+	60,  // 162: forestall.v1.ControlPlane.PowerOnNode:input_type -> forestall.v1.PowerOnNodeRequest
+	62,  // 163: forestall.v1.ControlPlane.ListServers:input_type -> forestall.v1.ListServersRequest
+	64,  // 164: forestall.v1.ControlPlane.RemoveServer:input_type -> forestall.v1.RemoveServerRequest
+	66,  // 165: forestall.v1.ControlPlane.TransferLeadership:input_type -> forestall.v1.TransferLeadershipRequest
+	68,  // 166: forestall.v1.ControlPlane.RaiseFeatureVersion:input_type -> forestall.v1.RaiseFeatureVersionRequest
+	70,  // 167: forestall.v1.ControlPlane.Plan:input_type -> forestall.v1.PlanRequest
+	72,  // 168: forestall.v1.ControlPlane.Explain:input_type -> forestall.v1.ExplainRequest
+	74,  // 169: forestall.v1.ControlPlane.ListDecisions:input_type -> forestall.v1.ListDecisionsRequest
+	76,  // 170: forestall.v1.ControlPlane.ListHolds:input_type -> forestall.v1.ListHoldsRequest
+	78,  // 171: forestall.v1.ControlPlane.SetHold:input_type -> forestall.v1.SetHoldRequest
+	80,  // 172: forestall.v1.ControlPlane.LiftHold:input_type -> forestall.v1.LiftHoldRequest
+	82,  // 173: forestall.v1.ControlPlane.ClearStorm:input_type -> forestall.v1.ClearStormRequest
+	84,  // 174: forestall.v1.ControlPlane.CreateToken:input_type -> forestall.v1.CreateTokenRequest
+	86,  // 175: forestall.v1.ControlPlane.ListTokens:input_type -> forestall.v1.ListTokensRequest
+	88,  // 176: forestall.v1.ControlPlane.RevokeToken:input_type -> forestall.v1.RevokeTokenRequest
+	103, // 177: forestall.v1.ControlPlane.ListEvents:input_type -> forestall.v1.ListEventsRequest
+	90,  // 178: forestall.v1.ControlPlane.SaveSnapshot:input_type -> forestall.v1.SaveSnapshotRequest
+	92,  // 179: forestall.v1.ControlPlane.StageSnapshot:input_type -> forestall.v1.StageSnapshotRequest
+	94,  // 180: forestall.v1.ControlPlane.RestoreSnapshot:input_type -> forestall.v1.RestoreSnapshotRequest
+	98,  // 181: forestall.v1.ControlPlane.AcceptGroup:input_type -> forestall.v1.AcceptGroupRequest
+	101, // 182: forestall.v1.ControlPlane.WaiveNode:input_type -> forestall.v1.WaiveNodeRequest
+	105, // 183: forestall.v1.ControlPlane.Watch:input_type -> forestall.v1.WatchRequest
+	107, // 184: forestall.v1.Enrollment.Enroll:input_type -> forestall.v1.EnrollRequest
+	109, // 185: forestall.v1.AgentLink.Connect:input_type -> forestall.v1.ConnectRequest
+	132, // 186: forestall.v1.AgentLink.Renew:input_type -> forestall.v1.RenewRequest
+	134, // 187: forestall.v1.AgentLink.KeepLeases:input_type -> forestall.v1.KeepLeasesRequest
+	1,   // 188: forestall.v1.AgentLink.FetchHistory:input_type -> forestall.v1.FetchHistoryRequest
+	136, // 189: forestall.v1.AgentPeer.Promise:input_type -> forestall.v1.PromiseRequest
+	138, // 190: forestall.v1.AgentPeer.Acquit:input_type -> forestall.v1.AcquitRequest
+	142, // 191: forestall.v1.AgentPeer.Stands:input_type -> forestall.v1.StandsRequest
+	140, // 192: forestall.v1.AgentPeer.BreakGlass:input_type -> forestall.v1.BreakGlassRequest
+	7,   // 193: forestall.v1.AgentPeer.GetReplication:input_type -> forestall.v1.GetReplicationRequest
+	190, // 194: forestall.v1.AgentPeer.ReleaseWatchdog:input_type -> forestall.v1.ReleaseWatchdogRequest
+	5,   // 195: forestall.v1.AgentPeer.GetMetrics:input_type -> forestall.v1.GetMetricsRequest
+	3,   // 196: forestall.v1.AgentPeer.GetGroupHistory:input_type -> forestall.v1.GetGroupHistoryRequest
+	10,  // 197: forestall.v1.ControlPlane.GetStatus:output_type -> forestall.v1.GetStatusResponse
+	13,  // 198: forestall.v1.ControlPlane.ListEnvironments:output_type -> forestall.v1.ListEnvironmentsResponse
+	15,  // 199: forestall.v1.ControlPlane.ApplyEnvironment:output_type -> forestall.v1.ApplyEnvironmentResponse
+	17,  // 200: forestall.v1.ControlPlane.DeleteEnvironment:output_type -> forestall.v1.DeleteEnvironmentResponse
+	19,  // 201: forestall.v1.ControlPlane.ListGroups:output_type -> forestall.v1.ListGroupsResponse
+	21,  // 202: forestall.v1.ControlPlane.GetGroup:output_type -> forestall.v1.GetGroupResponse
+	23,  // 203: forestall.v1.ControlPlane.ApplyGroup:output_type -> forestall.v1.ApplyGroupResponse
+	25,  // 204: forestall.v1.ControlPlane.DeleteGroup:output_type -> forestall.v1.DeleteGroupResponse
+	27,  // 205: forestall.v1.ControlPlane.StartOperation:output_type -> forestall.v1.StartOperationResponse
+	29,  // 206: forestall.v1.ControlPlane.ListOperations:output_type -> forestall.v1.ListOperationsResponse
+	31,  // 207: forestall.v1.ControlPlane.GetOperation:output_type -> forestall.v1.GetOperationResponse
+	33,  // 208: forestall.v1.ControlPlane.ApproveOperation:output_type -> forestall.v1.ApproveOperationResponse
+	35,  // 209: forestall.v1.ControlPlane.PauseOperation:output_type -> forestall.v1.PauseOperationResponse
+	37,  // 210: forestall.v1.ControlPlane.CancelOperation:output_type -> forestall.v1.CancelOperationResponse
+	39,  // 211: forestall.v1.ControlPlane.MarkOutcome:output_type -> forestall.v1.MarkOutcomeResponse
+	41,  // 212: forestall.v1.ControlPlane.ListModels:output_type -> forestall.v1.ListModelsResponse
+	43,  // 213: forestall.v1.ControlPlane.GetModel:output_type -> forestall.v1.GetModelResponse
+	45,  // 214: forestall.v1.ControlPlane.AddModel:output_type -> forestall.v1.AddModelResponse
+	47,  // 215: forestall.v1.ControlPlane.PromoteModel:output_type -> forestall.v1.PromoteModelResponse
+	49,  // 216: forestall.v1.ControlPlane.DemoteModel:output_type -> forestall.v1.DemoteModelResponse
+	51,  // 217: forestall.v1.ControlPlane.ListResources:output_type -> forestall.v1.ListResourcesResponse
+	53,  // 218: forestall.v1.ControlPlane.GetResource:output_type -> forestall.v1.GetResourceResponse
+	55,  // 219: forestall.v1.ControlPlane.ListNodes:output_type -> forestall.v1.ListNodesResponse
+	57,  // 220: forestall.v1.ControlPlane.GetNode:output_type -> forestall.v1.GetNodeResponse
+	59,  // 221: forestall.v1.ControlPlane.RemoveNode:output_type -> forestall.v1.RemoveNodeResponse
+	61,  // 222: forestall.v1.ControlPlane.PowerOnNode:output_type -> forestall.v1.PowerOnNodeResponse
+	63,  // 223: forestall.v1.ControlPlane.ListServers:output_type -> forestall.v1.ListServersResponse
+	65,  // 224: forestall.v1.ControlPlane.RemoveServer:output_type -> forestall.v1.RemoveServerResponse
+	67,  // 225: forestall.v1.ControlPlane.TransferLeadership:output_type -> forestall.v1.TransferLeadershipResponse
+	69,  // 226: forestall.v1.ControlPlane.RaiseFeatureVersion:output_type -> forestall.v1.RaiseFeatureVersionResponse
+	71,  // 227: forestall.v1.ControlPlane.Plan:output_type -> forestall.v1.PlanResponse
+	73,  // 228: forestall.v1.ControlPlane.Explain:output_type -> forestall.v1.ExplainResponse
+	75,  // 229: forestall.v1.ControlPlane.ListDecisions:output_type -> forestall.v1.ListDecisionsResponse
+	77,  // 230: forestall.v1.ControlPlane.ListHolds:output_type -> forestall.v1.ListHoldsResponse
+	79,  // 231: forestall.v1.ControlPlane.SetHold:output_type -> forestall.v1.SetHoldResponse
+	81,  // 232: forestall.v1.ControlPlane.LiftHold:output_type -> forestall.v1.LiftHoldResponse
+	83,  // 233: forestall.v1.ControlPlane.ClearStorm:output_type -> forestall.v1.ClearStormResponse
+	85,  // 234: forestall.v1.ControlPlane.CreateToken:output_type -> forestall.v1.CreateTokenResponse
+	87,  // 235: forestall.v1.ControlPlane.ListTokens:output_type -> forestall.v1.ListTokensResponse
+	89,  // 236: forestall.v1.ControlPlane.RevokeToken:output_type -> forestall.v1.RevokeTokenResponse
+	104, // 237: forestall.v1.ControlPlane.ListEvents:output_type -> forestall.v1.ListEventsResponse
+	91,  // 238: forestall.v1.ControlPlane.SaveSnapshot:output_type -> forestall.v1.SaveSnapshotResponse
+	93,  // 239: forestall.v1.ControlPlane.StageSnapshot:output_type -> forestall.v1.StageSnapshotResponse
+	95,  // 240: forestall.v1.ControlPlane.RestoreSnapshot:output_type -> forestall.v1.RestoreSnapshotResponse
+	99,  // 241: forestall.v1.ControlPlane.AcceptGroup:output_type -> forestall.v1.AcceptGroupResponse
+	102, // 242: forestall.v1.ControlPlane.WaiveNode:output_type -> forestall.v1.WaiveNodeResponse
+	106, // 243: forestall.v1.ControlPlane.Watch:output_type -> forestall.v1.WatchResponse
+	108, // 244: forestall.v1.Enrollment.Enroll:output_type -> forestall.v1.EnrollResponse
+	117, // 245: forestall.v1.AgentLink.Connect:output_type -> forestall.v1.ConnectResponse
+	133, // 246: forestall.v1.AgentLink.Renew:output_type -> forestall.v1.RenewResponse
+	135, // 247: forestall.v1.AgentLink.KeepLeases:output_type -> forestall.v1.KeepLeasesResponse
+	2,   // 248: forestall.v1.AgentLink.FetchHistory:output_type -> forestall.v1.FetchHistoryResponse
+	137, // 249: forestall.v1.AgentPeer.Promise:output_type -> forestall.v1.PromiseResponse
+	139, // 250: forestall.v1.AgentPeer.Acquit:output_type -> forestall.v1.AcquitResponse
+	143, // 251: forestall.v1.AgentPeer.Stands:output_type -> forestall.v1.StandsResponse
+	141, // 252: forestall.v1.AgentPeer.BreakGlass:output_type -> forestall.v1.BreakGlassResponse
+	8,   // 253: forestall.v1.AgentPeer.GetReplication:output_type -> forestall.v1.GetReplicationResponse
+	191, // 254: forestall.v1.AgentPeer.ReleaseWatchdog:output_type -> forestall.v1.ReleaseWatchdogResponse
+	6,   // 255: forestall.v1.AgentPeer.GetMetrics:output_type -> forestall.v1.GetMetricsResponse
+	4,   // 256: forestall.v1.AgentPeer.GetGroupHistory:output_type -> forestall.v1.GetGroupHistoryResponse
+	197, // [197:257] is the sub-list for method output_type
+	137, // [137:197] is the sub-list for method input_type
+	137, // [137:137] is the sub-list for extension type_name
+	137, // [137:137] is the sub-list for extension extendee
+	0,   // [0:137] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_forestall_proto_init() }
@@ -11013,7 +11116,7 @@ func file_forestall_v1_forestall_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forestall_v1_forestall_proto_rawDesc), len(file_forestall_v1_forestall_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   145,
+			NumMessages:   147,
 			NumExtensions: 0,
 			NumServices:   4,
 		},

@@ -2120,6 +2120,7 @@ var Enrollment_ServiceDesc = grpc.ServiceDesc{
 const (
 	AgentLink_Connect_FullMethodName      = "/forestall.v1.AgentLink/Connect"
 	AgentLink_Renew_FullMethodName        = "/forestall.v1.AgentLink/Renew"
+	AgentLink_KeepLeases_FullMethodName   = "/forestall.v1.AgentLink/KeepLeases"
 	AgentLink_FetchHistory_FullMethodName = "/forestall.v1.AgentLink/FetchHistory"
 )
 
@@ -2134,6 +2135,9 @@ type AgentLinkClient interface {
 	// Renew grants or extends a writer's lease. The leader responds only after a quorum has
 	// confirmed its leadership for this request.
 	Renew(ctx context.Context, in *RenewRequest, opts ...grpc.CallOption) (*RenewResponse, error)
+	// KeepLeases extends all of a node's leases with one message each way, under the same rules as
+	// Renew. Only the leader serves it. For a lease that is not granted, the agent calls Renew.
+	KeepLeases(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[KeepLeasesRequest, KeepLeasesResponse], error)
 	// FetchHistory relays a group's metric history from the agent that has the best one. The
 	// caller's node must have a resource of the group. Any server responds.
 	FetchHistory(ctx context.Context, in *FetchHistoryRequest, opts ...grpc.CallOption) (*FetchHistoryResponse, error)
@@ -2170,6 +2174,19 @@ func (c *agentLinkClient) Renew(ctx context.Context, in *RenewRequest, opts ...g
 	return out, nil
 }
 
+func (c *agentLinkClient) KeepLeases(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[KeepLeasesRequest, KeepLeasesResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &AgentLink_ServiceDesc.Streams[1], AgentLink_KeepLeases_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[KeepLeasesRequest, KeepLeasesResponse]{ClientStream: stream}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type AgentLink_KeepLeasesClient = grpc.BidiStreamingClient[KeepLeasesRequest, KeepLeasesResponse]
+
 func (c *agentLinkClient) FetchHistory(ctx context.Context, in *FetchHistoryRequest, opts ...grpc.CallOption) (*FetchHistoryResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(FetchHistoryResponse)
@@ -2191,6 +2208,9 @@ type AgentLinkServer interface {
 	// Renew grants or extends a writer's lease. The leader responds only after a quorum has
 	// confirmed its leadership for this request.
 	Renew(context.Context, *RenewRequest) (*RenewResponse, error)
+	// KeepLeases extends all of a node's leases with one message each way, under the same rules as
+	// Renew. Only the leader serves it. For a lease that is not granted, the agent calls Renew.
+	KeepLeases(grpc.BidiStreamingServer[KeepLeasesRequest, KeepLeasesResponse]) error
 	// FetchHistory relays a group's metric history from the agent that has the best one. The
 	// caller's node must have a resource of the group. Any server responds.
 	FetchHistory(context.Context, *FetchHistoryRequest) (*FetchHistoryResponse, error)
@@ -2209,6 +2229,9 @@ func (UnimplementedAgentLinkServer) Connect(grpc.BidiStreamingServer[ConnectRequ
 }
 func (UnimplementedAgentLinkServer) Renew(context.Context, *RenewRequest) (*RenewResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Renew not implemented")
+}
+func (UnimplementedAgentLinkServer) KeepLeases(grpc.BidiStreamingServer[KeepLeasesRequest, KeepLeasesResponse]) error {
+	return status.Error(codes.Unimplemented, "method KeepLeases not implemented")
 }
 func (UnimplementedAgentLinkServer) FetchHistory(context.Context, *FetchHistoryRequest) (*FetchHistoryResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method FetchHistory not implemented")
@@ -2259,6 +2282,13 @@ func _AgentLink_Renew_Handler(srv interface{}, ctx context.Context, dec func(int
 	return interceptor(ctx, in, info, handler)
 }
 
+func _AgentLink_KeepLeases_Handler(srv interface{}, stream grpc.ServerStream) error {
+	return srv.(AgentLinkServer).KeepLeases(&grpc.GenericServerStream[KeepLeasesRequest, KeepLeasesResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type AgentLink_KeepLeasesServer = grpc.BidiStreamingServer[KeepLeasesRequest, KeepLeasesResponse]
+
 func _AgentLink_FetchHistory_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(FetchHistoryRequest)
 	if err := dec(in); err != nil {
@@ -2297,6 +2327,12 @@ var AgentLink_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "Connect",
 			Handler:       _AgentLink_Connect_Handler,
+			ServerStreams: true,
+			ClientStreams: true,
+		},
+		{
+			StreamName:    "KeepLeases",
+			Handler:       _AgentLink_KeepLeases_Handler,
 			ServerStreams: true,
 			ClientStreams: true,
 		},

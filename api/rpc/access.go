@@ -209,6 +209,7 @@ var rules = map[string]rule{
 
 	forestallpb.AgentLink_Connect_FullMethodName:      {need: agentOnly},
 	forestallpb.AgentLink_FetchHistory_FullMethodName: {need: agentOnly},
+	forestallpb.AgentLink_KeepLeases_FullMethodName:   {need: agentOnly},
 	forestallpb.AgentLink_Renew_FullMethodName:        {need: agentOnly, where: leader, write: true},
 
 	"/grpc.health.v1.Health/Check": {need: Viewer},

@@ -21,11 +21,12 @@ type LeaseClient struct {
 	// crossSite reports whether the federation log manages a group.
 	crossSite func(forestall.GroupID) bool
 	bootID    string
+	routine   leaseStream
 }
 
 // NewLeaseClient returns a LeaseClient. bootID lets the leader reject a duplicate agent.
 func NewLeaseClient(servers *Servers, crossSite func(forestall.GroupID) bool, bootID string) *LeaseClient {
-	return &LeaseClient{servers: servers, crossSite: crossSite, bootID: bootID}
+	return &LeaseClient{servers: servers, crossSite: crossSite, bootID: bootID, routine: leaseStream{servers: servers, failedAt: map[string]time.Time{}}}
 }
 
 // hedgeDivisor sets when the other servers are asked too: after a third of a request's
@@ -73,13 +74,28 @@ func (c *LeaseClient) askHedged(ctx context.Context, req *forestallpb.RenewReque
 
 func (c *LeaseClient) firstResponse(ctx context.Context, req *forestallpb.RenewRequest) response {
 	req.CrossSite = c.crossSite(forestall.GroupID(req.GetGroup()))
-	ctx, cancel := context.WithCancel(ctx)
 	servers := c.servers.list()
+	first := c.servers.first(servers)
+	hedgeDelay := time.Second / hedgeDivisor
+	if end, ok := ctx.Deadline(); ok {
+		hedgeDelay = time.Until(end) / hedgeDivisor
+	}
+	timer := time.NewTimer(hedgeDelay)
+	defer timer.Stop()
+	if req.GetHolds() && !req.GetCrossSite() {
+		grant, timedOut := c.routine.renew(ctx, first, req, timer.C)
+		if grant != nil {
+			return decodeResponse(grant, first)
+		}
+		if timedOut {
+			timer.Reset(0)
+		}
+	}
+	ctx, cancel := context.WithCancel(ctx)
 	responses := make(chan response, len(servers))
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
-	first := c.servers.first(servers)
 	ask := func(server string) { wg.Go(func() { responses <- c.ask(ctx, server, req) }) }
 	ask(first)
 	inFlight, othersUnasked := 1, true
@@ -92,12 +108,6 @@ func (c *LeaseClient) firstResponse(ctx context.Context, req *forestallpb.RenewR
 		}
 		othersUnasked = false
 	}
-	hedgeDelay := time.Second / hedgeDivisor
-	if end, ok := ctx.Deadline(); ok {
-		hedgeDelay = time.Until(end) / hedgeDivisor
-	}
-	timer := time.NewTimer(hedgeDelay)
-	defer timer.Stop()
 	var errs []error
 	for {
 		select {
@@ -139,6 +149,10 @@ func (c *LeaseClient) ask(ctx context.Context, server string, req *forestallpb.R
 	if err != nil {
 		return response{err: convert.FromError(err)}
 	}
+	return decodeResponse(m, server)
+}
+
+func decodeResponse(m *forestallpb.RenewResponse, server string) response {
 	a := lease.Answer{
 		Granted: m.GetGranted(), Released: m.GetReleased(), TTL: m.GetTtl().AsDuration(), Reason: m.GetReason(),
 		OnControlLoss: m.GetOnControlLoss(), Revision: m.GetRevision(),

@@ -1,6 +1,7 @@
 package uplink
 
 import (
+	"context"
 	"maps"
 	"slices"
 	"sync"
@@ -20,15 +21,23 @@ type Servers struct {
 	list      func() []string // never empty
 	preferred atomic.Pointer[string]
 	skip      atomic.Int32 // servers, from the preferred one on, that have failed an epoch check
+
+	open  context.Context // until Close
+	close context.CancelFunc
 }
 
 // NewServers returns connections to the servers that list returns. dial must not block.
 func NewServers(list func() []string, dial func(server string) (*grpc.ClientConn, error)) *Servers {
-	return &Servers{list: list, pool: conns.Pool[string]{Dial: dial}}
+	s := &Servers{list: list, pool: conns.Pool[string]{Dial: dial}}
+	s.open, s.close = context.WithCancel(context.Background())
+	return s
 }
 
 // Close closes all connections.
-func (s *Servers) Close() { s.pool.Close() }
+func (s *Servers) Close() {
+	s.close()
+	s.pool.Close()
+}
 
 // first returns the server to which a lease request goes first.
 func (s *Servers) first(servers []string) string {

@@ -82,3 +82,9 @@ func (b *Backend) LeaderConn(context.Context) (grpc.ClientConnInterface, bool, e
 func (b *Backend) Renew(ctx context.Context, node forestall.NodeID, req *forestallpb.RenewRequest) (*forestallpb.RenewResponse, error) {
 	return b.replica.Leases.Renew(ctx, node, req)
 }
+
+// KeepLeases implements rpc.LeaseBackend.
+func (b *Backend) KeepLeases(node forestall.NodeID, stream forestallpb.AgentLink_KeepLeasesServer) error {
+	caller := rpc.CallerOf(stream.Context())
+	return b.replica.Leases.Keep(node, stream, func() bool { return b.Revoked(caller) })
+}

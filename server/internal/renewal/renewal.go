@@ -37,7 +37,8 @@ type Service struct {
 	// Watchdogs is nil unless this server leads.
 	Watchdogs atomic.Pointer[watchdogs.Controller]
 
-	leases atomic.Pointer[lease.Clock]
+	leases  atomic.Pointer[lease.Clock]
+	routine sharedReads
 }
 
 // Lead installs the lease clock of a leadership. A nil clock ends the leadership.
@@ -53,6 +54,11 @@ func (svc *Service) Renew(ctx context.Context, node forestall.NodeID, req *fores
 	if err != nil {
 		return nil, err
 	}
+	return svc.decide(ctx, s, node, req)
+}
+
+// decide answers a request from a state that was read after its arrival.
+func (svc *Service) decide(ctx context.Context, s fsm.State, node forestall.NodeID, req *forestallpb.RenewRequest) (*forestallpb.RenewResponse, error) {
 	if renewedElsewhere(s, req) {
 		return nil, errElsewhere
 	}
@@ -137,7 +143,7 @@ func (svc *Service) renewWatchdog(ctx context.Context, node forestall.NodeID, re
 // ValidEpochs returns the leases that are running, after a quorum has confirmed the leader.
 // The agent calls Renew for the other groups.
 func (svc *Service) ValidEpochs(ctx context.Context, groups []forestall.GroupID) (valid []*forestallpb.ValidEpoch) {
-	state, err := svc.Raft.Read(ctx, consensus.Linearizable)
+	state, err := svc.routine.read(ctx, svc.Raft)
 	clock := svc.leases.Load()
 	if err != nil || clock == nil {
 		return nil
