@@ -26,7 +26,7 @@ type LeaseClient struct {
 
 // NewLeaseClient returns a LeaseClient. bootID lets the leader reject a duplicate agent.
 func NewLeaseClient(servers *Servers, crossSite func(forestall.GroupID) bool, bootID string) *LeaseClient {
-	return &LeaseClient{servers: servers, crossSite: crossSite, bootID: bootID, routine: leaseStream{servers: servers, failedAt: map[string]time.Time{}}}
+	return &LeaseClient{servers: servers, crossSite: crossSite, bootID: bootID, routine: leaseStream{servers: servers, failedAt: map[string]time.Time{}, patientUntil: map[string]time.Time{}}}
 }
 
 // hedgeDivisor sets when the other servers are asked too: after a third of a request's
@@ -80,17 +80,18 @@ func (c *LeaseClient) firstResponse(ctx context.Context, req *forestallpb.RenewR
 	if end, ok := ctx.Deadline(); ok {
 		hedgeDelay = time.Until(end) / hedgeDivisor
 	}
-	timer := time.NewTimer(hedgeDelay)
-	defer timer.Stop()
+	hedgeAt := time.Now().Add(hedgeDelay)
 	if req.GetHolds() && !req.GetCrossSite() {
-		grant, timedOut := c.routine.renew(ctx, first, req, timer.C)
-		if grant != nil {
-			return decodeResponse(grant, first)
+		m, err := c.routine.renew(ctx, first, req, max(hedgeDelay, c.routine.patience(req.GetGroup())))
+		if m.GetGranted() {
+			return decodeResponse(m, first)
 		}
-		if timedOut {
-			timer.Reset(0)
+		if err != nil && c.routine.patience(req.GetGroup()) > 0 {
+			return response{err: err}
 		}
 	}
+	timer := time.NewTimer(time.Until(hedgeAt))
+	defer timer.Stop()
 	ctx, cancel := context.WithCancel(ctx)
 	responses := make(chan response, len(servers))
 	var wg sync.WaitGroup

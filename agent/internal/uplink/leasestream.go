@@ -3,9 +3,13 @@ package uplink
 import (
 	"context"
 	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
 	"sync"
 	"time"
 
+	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
@@ -23,9 +27,10 @@ const (
 type leaseStream struct {
 	servers *Servers
 
-	mu       sync.Mutex // guards all below
-	link     *leaseLink
-	failedAt map[string]time.Time // by server
+	mu           sync.Mutex // guards all below
+	link         *leaseLink
+	failedAt     map[string]time.Time // by server
+	patientUntil map[string]time.Time // by group; see patience
 }
 
 // leaseLink is the stream to one server.
@@ -43,23 +48,44 @@ type leaseBatch struct {
 	done    chan struct{}
 }
 
-// renew returns the grant for req, or nil if there is none in time. The caller must then use Renew.
-func (s *leaseStream) renew(ctx context.Context, server string, req *forestallpb.RenewRequest, timeout <-chan time.Time) (grant *forestallpb.RenewResponse, timedOut bool) {
+var errNoStream = fmt.Errorf("%w: the leader is not renewing this node's leases", forestall.ErrUnavailable)
+
+// renew returns the leader's result for req, or an error if there is none within wait. Unless the
+// result is a grant, the caller must use Renew.
+func (s *leaseStream) renew(ctx context.Context, server string, req *forestallpb.RenewRequest, wait time.Duration) (*forestallpb.RenewResponse, error) {
 	link, b, i := s.enqueue(server, req)
 	if link == nil {
-		return nil, false
+		return nil, errNoStream
 	}
+	timeout := time.NewTimer(wait)
+	defer timeout.Stop()
 	select {
 	case <-b.done:
-		if b.results[i].GetGranted() {
-			grant = b.results[i]
-		}
-	case <-timeout:
-		timedOut = true
+		return b.results[i], nil
+	case <-timeout.C:
 	case <-link.ctx.Done():
 	case <-ctx.Done():
 	}
-	return grant, timedOut
+	return nil, errNoStream
+}
+
+// patience returns how much longer a group's renewals should use only the stream. If thousands of nodes asked
+// every server as soon as the leader is slow or lost, they would prevent its recovery. The patience
+// grows with the cluster, but ends when half of the lease has passed.
+func (s *leaseStream) patience(group string) time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return time.Until(s.patientUntil[group])
+}
+
+func (s *leaseStream) noteResults(b *leaseBatch, sent time.Time) {
+	patience := 3*s.servers.spread()/2 + rand.N(s.servers.spread()+1)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	maps.DeleteFunc(s.patientUntil, func(_ string, until time.Time) bool { return until.Before(sent) })
+	for i, req := range b.request.GetRenewals() {
+		s.patientUntil[req.GetGroup()] = sent.Add(min(patience, b.results[i].GetTtl().AsDuration()/2))
+	}
 }
 
 func (s *leaseStream) enqueue(server string, req *forestallpb.RenewRequest) (_ *leaseLink, _ *leaseBatch, index int) {
@@ -117,6 +143,7 @@ func (s *leaseStream) exchange(link *leaseLink) error {
 		b := link.next
 		link.next = nil
 		s.mu.Unlock()
+		sent := time.Now()
 		if err := stream.Send(&b.request); err != nil {
 			return err
 		}
@@ -127,6 +154,7 @@ func (s *leaseStream) exchange(link *leaseLink) error {
 		if b.results = m.GetResults(); len(b.results) != len(b.request.GetRenewals()) {
 			return errors.New("the response does not have one result for each lease")
 		}
+		s.noteResults(b, sent)
 		close(b.done)
 		silence.Reset(streamTimeout)
 	}

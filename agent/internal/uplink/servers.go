@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"google.golang.org/grpc"
 
@@ -20,7 +21,8 @@ type Servers struct {
 	pool      conns.Pool[string]
 	list      func() []string // never empty
 	preferred atomic.Pointer[string]
-	skip      atomic.Int32 // servers, from the preferred one on, that have failed an epoch check
+	skip      atomic.Int32  // servers, from the preferred one on, that have failed an epoch check
+	nodes     atomic.Uint32 // size of the cluster
 
 	open  context.Context // until Close
 	close context.CancelFunc
@@ -37,6 +39,12 @@ func NewServers(list func() []string, dial func(server string) (*grpc.ClientConn
 func (s *Servers) Close() {
 	s.close()
 	s.pool.Close()
+}
+
+// spread is the time over which the agents distribute their connection attempts, so that
+// together they make about 700 per second while the servers elect a leader.
+func (s *Servers) spread() time.Duration {
+	return min(time.Duration(s.nodes.Load())*2*time.Millisecond, 3*time.Second)
 }
 
 // first returns the server to which a lease request goes first.

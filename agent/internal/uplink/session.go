@@ -82,7 +82,7 @@ func (s *session) send(ctx context.Context) error {
 			return ctx.Err()
 		case ack := <-s.acks:
 			s.cfg.Servers.prefer(s.address)
-			s.nodes.Store(ack.GetNodes())
+			s.cfg.Servers.nodes.Store(ack.GetNodes())
 			lastAck, acked = time.Now(), ack.GetSeq()
 			if !s.reported {
 				if s.reported, s.format = true, heartbeat.Full; ack.GetIncremental() {
@@ -106,8 +106,11 @@ func (s *session) send(ctx context.Context) error {
 		case <-ticks.C:
 			ticks.Rearm()
 		}
-		if seq > acked && time.Since(lastAck) > ackTimeout+s.spread() {
+		if seq > acked && time.Since(lastAck) > ackTimeout+s.cfg.Servers.spread() {
 			return fmt.Errorf("%w: report %d was not acknowledged within %v", errNoResponse, acked+1, time.Since(lastAck).Round(time.Millisecond))
+		}
+		if seq >= acked+maxQueued {
+			continue
 		}
 		if seq == acked {
 			lastAck = time.Now() // no acknowledgement was outstanding

@@ -11,7 +11,6 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -35,6 +34,9 @@ const (
 	// maxUnacknowledged is the number of unacknowledged reports at which the agent stops sending
 	// urgent reports and sends only periodic ones.
 	maxUnacknowledged = 2
+	// maxQueued is the number at which it stops those too. An overloaded leader then reads fewer
+	// reports, instead of ever older ones.
+	maxQueued = 3
 )
 
 // Config connects an Uplink to the rest of the agent. Only the fields marked as optional may be
@@ -84,9 +86,8 @@ type Uplink struct {
 	cfg Config
 	up  prometheus.Gauge
 
-	term  uint64                  // highest Raft term in any acknowledgement
-	nodes atomic.Uint32           // size of the cluster
-	last  *forestallpb.Assignment // base of the next delta; used by one session at a time
+	term uint64                  // highest Raft term in any acknowledgement
+	last *forestallpb.Assignment // base of the next delta; used by one session at a time
 
 	lastReceipt  []byte // used by one session at a time
 	unresponsive unresponsive
@@ -99,12 +100,6 @@ func New(cfg Config) *Uplink {
 	})
 	cfg.Metrics.MustRegister(up)
 	return &Uplink{cfg: cfg, up: up, unresponsive: unresponsive{}}
-}
-
-// spread is the time over which the agents distribute their connection attempts, so that
-// together they make about 700 per second while the servers elect a leader.
-func (u *Uplink) spread() time.Duration {
-	return min(time.Duration(u.nodes.Load())*2*time.Millisecond, 3*time.Second)
 }
 
 // redirectError ends a session with a server that is not the leader.
@@ -196,7 +191,7 @@ func (u *Uplink) Run(ctx context.Context) error {
 			continue
 		}
 		pause := conns.Reconnect.Delay(tries)
-		if half := u.spread() / 2; reached {
+		if half := u.cfg.Servers.spread() / 2; reached {
 			pause, reached = max(pause, half+rand.N(half+1)), false
 		}
 		select {
