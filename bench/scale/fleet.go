@@ -214,8 +214,9 @@ func (f *fleet) explain(id forestall.GroupID) []byte {
 
 func (f *fleet) untilSettled(ctx context.Context) error {
 	return f.untilMetrics(ctx, "an active instance and a standby in every group", func(m metrics) bool {
-		return m.sum("forestall_operations_running") == 0 &&
-			int(m.sum("forestall_resources", "Active")) >= f.groups() && int(m.sum("forestall_resources", "Standby")) >= f.groups()
+		active, _ := m.series("forestall_resources", `"Active"`)
+		protected, _ := m.series("forestall_resources", `"Standby"`)
+		return m.sum("forestall_operations_running") == 0 && min(active, protected) >= f.groups()
 	})
 }
 

@@ -104,17 +104,17 @@ func (f *fleet) measureOverload(ctx context.Context) error {
 
 // measureLeaderChange kills the leader, which makes all agents reconnect at once.
 func (f *fleet) measureLeaderChange(ctx context.Context) error {
-	leader, err := f.cluster.Leader(ctx, "")
+	leader, err := f.leader(ctx)
 	if err != nil {
 		return err
 	}
 	began := time.Now()
 	f.cluster.Server(leader).Kill()
-	if _, err := f.cluster.Leader(ctx, leader); err != nil {
+	if _, err := f.leader(ctx); err != nil {
 		return err
 	}
 	elected := time.Since(began)
-	scored := func(m metrics) bool { return len(m["forestall_failure_score_ratio"].GetMetric()) == f.groups() }
+	scored := func(m metrics) bool { n, _ := m.series("forestall_failure_score_ratio", ""); return n == f.groups() }
 	if err := f.profiled(ctx, "election", func() error { return f.untilMetrics(ctx, "a score for every group", scored) }); err != nil {
 		return err
 	}

@@ -1,36 +1,36 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
-	"slices"
+	"strconv"
+	"strings"
 	"time"
 
-	dto "github.com/prometheus/client_model/go"
-	"github.com/prometheus/common/expfmt"
-	"github.com/prometheus/common/model"
+	"github.com/forestall/forestall/internal/host/local"
 )
 
-// metrics is one scrape of a server.
-type metrics map[string]*dto.MetricFamily
+// metrics is one scrape of a server, in the text format. Parsing all of a large fleet's series
+// would take CPU time from it.
+type metrics string
 
-// sum adds up the series of a counter or gauge. If labels are given, a series must have
-// one of these label values.
-func (m metrics) sum(name string, labels ...string) (total float64) {
-	for _, s := range m[name].GetMetric() {
-		if len(labels) == 0 || slices.ContainsFunc(s.GetLabel(), func(l *dto.LabelPair) bool { return slices.Contains(labels, l.GetValue()) }) {
-			total += s.GetGauge().GetValue() + s.GetCounter().GetValue()
+// series returns the number and the sum of a metric's series whose labels contain a text.
+func (m metrics) series(name, label string) (count int, sum float64) {
+	for line := range strings.Lines(string(m)) {
+		if rest, found := strings.CutPrefix(line, name); found && strings.ContainsAny(rest[:1], "{ ") && strings.Contains(rest, label) {
+			value, _ := strconv.ParseFloat(strings.TrimSpace(rest[strings.LastIndexByte(rest, ' '):]), 64) // a server wrote it
+			count, sum = count+1, sum+value
 		}
 	}
-	return total
+	return count, sum
 }
 
-func (m metrics) passes() *dto.Histogram {
-	return m["forestall_leader_round_seconds"].GetMetric()[0].GetHistogram()
+func (m metrics) sum(name string) float64 {
+	_, sum := m.series(name, "")
+	return sum
 }
 
 func (f *fleet) get(ctx context.Context, server, path string) ([]byte, error) {
@@ -52,11 +52,20 @@ func (f *fleet) get(ctx context.Context, server, path string) ([]byte, error) {
 
 func (f *fleet) scrape(ctx context.Context, server string) (metrics, error) {
 	body, err := f.get(ctx, server, "/metrics")
-	if err != nil {
-		return nil, err
-	}
-	parser := expfmt.NewTextParser(model.UTF8Validation)
-	return parser.TextToMetricFamilies(bytes.NewReader(body))
+	return metrics(body), err
+}
+
+// leader returns the ID of the server that leads.
+func (f *fleet) leader(ctx context.Context) (leader string, _ error) {
+	err := local.Until(ctx, patience, "a leader", func(ctx context.Context) (bool, error) {
+		for leader = range f.metricsOf {
+			if m, err := f.scrape(ctx, leader); err == nil && m.sum("forestall_raft_leader") == 1 {
+				return true, nil
+			}
+		}
+		return false, nil
+	})
+	return leader, err
 }
 
 // untilMetrics waits until the leader's metrics meet a condition.
@@ -68,7 +77,7 @@ func (f *fleet) untilMetrics(ctx context.Context, what string, ok func(metrics) 
 			}
 		}
 		// Scraping a large fleet takes CPU time from it.
-		if err := sleep(ctx, max(250, time.Duration(f.size))*time.Millisecond); err != nil {
+		if err := sleep(ctx, max(250, time.Duration(f.size/3))*time.Millisecond); err != nil {
 			return err
 		}
 	}

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"time"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/forestall/forestall/agent"
 	"github.com/forestall/forestall/agent/light"
+	"github.com/forestall/forestall/internal/host/local"
 )
 
 // populate starts the real agents and their groups, so that the first groups run on them. It then
@@ -58,7 +60,12 @@ func inParallel(ctx context.Context, what string, from, to, limit int, do func(c
 
 // startGroup applies group i, and waits until it serves and has a standby.
 func (f *fleet) startGroup(ctx context.Context, i int) error {
-	err := f.apply(ctx, f.spec(i))
+	err := local.Until(ctx, time.Minute, "a leader to accept "+string(groupID(i)), func(ctx context.Context) (bool, error) {
+		if err := f.apply(ctx, f.spec(i)); err != nil {
+			return false, errors.Join(err, sleep(ctx, time.Second))
+		}
+		return true, nil
+	})
 	for l, began := f.world.of(groupID(i)), time.Now(); err == nil && (l.active() == "" || l.size() < 2); {
 		if time.Since(began) > patience {
 			return fmt.Errorf("%s did not start:\n%s", groupID(i), f.explain(groupID(i)))

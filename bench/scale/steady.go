@@ -49,7 +49,7 @@ func (f *fleet) sample(ctx context.Context, leader string) (s sample, err error)
 }
 
 func (f *fleet) measureSteadyState(ctx context.Context) error {
-	leader, err := f.cluster.Leader(ctx, "")
+	leader, err := f.leader(ctx)
 	if err == nil {
 		err = sleep(ctx, warmUp)
 	}
@@ -76,40 +76,48 @@ func (f *fleet) measureSteadyState(ctx context.Context) error {
 	f.results.add("CPU of all agents: real, light", "%.2f, %.2f cores", (after.realCPU-before.realCPU).Seconds()/seconds, (after.lightCPU-before.lightCPU).Seconds()/seconds)
 	f.results.add("evidence items: measured, sent whole", "%.0f/s, %.0f/s", rate("forestall_evidence_accepted_total"), rate("forestall_evidence_received_total"))
 	f.results.add("packets, leader's allocations", "%.0f/s, %.1f MB/s", (after.packets-before.packets)/seconds, rate("go_memstats_alloc_bytes_total")/1e6)
-	a, b := after.leader.passes(), before.leader.passes()
-	f.results.add("reconcile pass, mean", "%.2f ms", 1000*(a.GetSampleSum()-b.GetSampleSum())/float64(a.GetSampleCount()-b.GetSampleCount()))
+	f.results.add("reconcile pass, mean", "%.2f ms", 1000*rate("forestall_leader_round_seconds_sum")/rate("forestall_leader_round_seconds_count"))
 	return nil
 }
 
-// profileSteadyState waits for the duration of the measurement. With -profiles, it also
-// profiles the leader, its heap and the last worker.
+// profileSteadyState waits for the duration of the measurement. With -profiles, it also saves the
+// leader's heap.
 func (f *fleet) profileSteadyState(ctx context.Context, leader string) error {
-	if f.profiles == "" {
-		return sleep(ctx, f.steady)
+	err := f.profiled(ctx, "steady", func() error { return sleep(ctx, f.steady) })
+	if err != nil || f.profiles == "" {
+		return err
 	}
-	var worker []byte
-	err := f.profiled(ctx, "steady", func() error { return f.workers[len(f.workers)-1].Call("Worker.Profile", f.steady, &worker) })
-	heap, heapErr := f.get(ctx, leader, "/debug/pprof/heap")
-	return errors.Join(err, heapErr, f.saveProfile(fmt.Sprint("worker-", f.size), worker), f.saveProfile(fmt.Sprint("heap-", f.size), heap))
+	heap, err := f.get(ctx, leader, "/debug/pprof/heap")
+	return errors.Join(err, f.saveProfile(fmt.Sprint("heap-", f.size), heap))
 }
 
-// profiled runs one phase. With -profiles, it meanwhile saves the leader's CPU profile every 5 s.
+// profiled runs one phase. With -profiles, it meanwhile saves CPU profiles of the leader and of
+// the last worker.
 func (f *fleet) profiled(ctx context.Context, name string, phase func() error) error {
 	if f.profiles == "" {
 		return phase()
 	}
+	leader, err := f.leader(ctx)
+	if err != nil {
+		return err
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	go func() {
-		leader, err := f.cluster.Leader(ctx, "")
-		for i := 0; err == nil; i++ {
-			var profile []byte
-			if profile, err = f.get(ctx, leader, "/debug/pprof/profile?seconds=5"); err != nil {
-				err = sleep(ctx, time.Second) // the profile of the last phase may still be running
-			} else {
-				err = f.saveProfile(fmt.Sprintf("%s-%d-%02d", name, f.size, i), profile)
-			}
-		}
-	}()
+	go f.keepProfiling(ctx, name, func() ([]byte, error) { return f.get(ctx, leader, "/debug/pprof/profile?seconds=5") })
+	go f.keepProfiling(ctx, "worker-"+name, func() (profile []byte, _ error) {
+		err := f.workers[len(f.workers)-1].Call("Worker.Profile", 5*time.Second, &profile)
+		return profile, err
+	})
 	return phase()
+}
+
+func (f *fleet) keepProfiling(ctx context.Context, name string, take func() ([]byte, error)) {
+	for i := 0; ctx.Err() == nil; i++ {
+		profile, err := take()
+		if err != nil { // the profile of the last phase may still be running
+			time.Sleep(time.Second)
+		} else if err := f.saveProfile(fmt.Sprintf("%s-%d-%02d", name, f.size, i), profile); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+		}
+	}
 }

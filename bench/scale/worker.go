@@ -158,11 +158,13 @@ func (w *Worker) Replay(tape light.Tape, _ *bool) error {
 // Profile records a CPU profile of the worker.
 func (*Worker) Profile(d time.Duration, profile *[]byte) error {
 	var b bytes.Buffer
-	err := pprof.StartCPUProfile(&b)
+	if err := pprof.StartCPUProfile(&b); err != nil {
+		return err
+	}
 	time.Sleep(d)
 	pprof.StopCPUProfile()
 	*profile = b.Bytes()
-	return err
+	return nil
 }
 
 // AddCPU adds the worker's CPU time to sum.
