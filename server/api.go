@@ -49,6 +49,7 @@ var _ interface {
 	rpc.ProtectionReporter
 	rpc.ScoringBackend
 	rpc.SecurityBackend
+	rpc.StateReporter
 	rpc.UpgradeBackend
 } = api{}
 

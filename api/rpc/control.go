@@ -105,7 +105,7 @@ func (p *controlPlane) GetStatus(ctx context.Context, r *forestallpb.GetStatusRe
 		return nil, err
 	}
 	out.GroupStates = groupStates(s)
-	p.statusView(s).summarize(out)
+	p.statusView(s).summarize(out, p.backend)
 	for _, in := range out.GetGroupStates() {
 		out.Groups += in.GetCount()
 	}

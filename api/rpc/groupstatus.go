@@ -21,6 +21,13 @@ type ProtectionReporter interface {
 	Protection() func(forestall.Group) forestall.Protection
 }
 
+// StateReporter is an optional part of a Backend. It makes the status of a large cluster cheap.
+type StateReporter interface {
+	// GroupStates is like ProtectionReporter.Protection, but its function returns only a group's
+	// protection state and the worst configuration status of its resources.
+	GroupStates() func(forestall.Group) (protection, config string)
+}
+
 // statusView adds protection, configuration and replication status to the responses of
 // one request. Only the leader has this information; on other servers it adds nothing.
 type statusView struct {
@@ -110,26 +117,36 @@ func (v statusView) lease(g forestall.Group) time.Duration {
 }
 
 // summarize counts the groups by protection and configuration status.
-func (v statusView) summarize(out *forestallpb.GetStatusResponse) {
-	out.ProtectionStates = v.countBy(string(forestall.Protected), func(g forestall.Group) string { return string(v.protection(g).State) })
-	out.ConfigStates = v.countBy(string(specdiff.Applied), func(g forestall.Group) string {
-		_, status := v.members(g)
-		return status
-	})
+func (v statusView) summarize(out *forestallpb.GetStatusResponse, backend Backend) {
+	statesOf := func(g forestall.Group) (string, string) {
+		_, config := v.members(g)
+		return string(v.protection(g).State), config
+	}
+	if reporter, ok := backend.(StateReporter); ok && v.leads {
+		statesOf = reporter.GroupStates()
+	}
+	protections, configs := stateCounts{}, stateCounts{}
+	for g := range v.state.Groups() {
+		protection, config := statesOf(g)
+		protections.add(g.Spec.ID, protection, string(forestall.Protected))
+		configs.add(g.Spec.ID, config, string(specdiff.Applied))
+	}
+	out.ProtectionStates, out.ConfigStates = protections.sorted(), configs.sorted()
 }
 
-// countBy counts groups by the state that stateOf returns. For each state other than the
-// argument good, it also lists the first few group IDs.
-func (v statusView) countBy(good string, stateOf func(forestall.Group) string) []*forestallpb.GroupsInState {
-	counts := map[string]*forestallpb.GroupsInState{}
-	for g := range v.state.Groups() {
-		state := stateOf(g)
-		in := cmp.Or(counts[state], &forestallpb.GroupsInState{State: state})
-		if in.Count++; state != good && len(in.Groups) < namedGroups {
-			in.Groups = append(in.Groups, string(g.Spec.ID))
-		}
-		counts[state] = in
+// stateCounts counts groups by state.
+type stateCounts map[string]*forestallpb.GroupsInState
+
+// add counts a group. It also lists the first few groups of each state other than good.
+func (counts stateCounts) add(id forestall.GroupID, state, good string) {
+	in := cmp.Or(counts[state], &forestallpb.GroupsInState{State: state})
+	if in.Count++; state != good && len(in.Groups) < namedGroups {
+		in.Groups = append(in.Groups, string(id))
 	}
+	counts[state] = in
+}
+
+func (counts stateCounts) sorted() []*forestallpb.GroupsInState {
 	delete(counts, "")
 	return slices.SortedFunc(maps.Values(counts), func(a, b *forestallpb.GroupsInState) int { return cmp.Compare(a.GetState(), b.GetState()) })
 }

@@ -19,6 +19,9 @@ type group struct {
 	former  map[string]forestall.ResourceID // members that no standby should replicate from, by address
 	shadows []string                        // models with a shadow score gauge
 
+	stamp    Stamp
+	viewedAt time.Time
+
 	// probesWork is true once the probes of a member have passed on its own node.
 	probesWork bool
 
@@ -79,8 +82,18 @@ func (s *Store) ViewOf(state fsm.State, id forestall.GroupID, now time.Time) sch
 // Extend adds the resources of more groups to a view.
 func (s *Store) Extend(v scheduler.View, groups []forestall.GroupID, now time.Time) {
 	for _, id := range groups { // one lock each, so that reports do not wait for the whole fleet
-		s.viewGroup(&v, id, now)
+		s.ExtendStamped(v, id, now)
 	}
+}
+
+// ExtendStamped adds the resources of one group to a view, and returns their stamp.
+func (s *Store) ExtendStamped(v scheduler.View, id forestall.GroupID, now time.Time) Stamp {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.viewGroup(&v, id, now); s.groups[id] == nil {
+		return 0
+	}
+	return s.groups[id].stamp
 }
 
 // MarkUrgent marks groups for the next call of Urgent.
@@ -116,7 +129,7 @@ func (s *Store) setMembers(id forestall.GroupID, members []forestall.Resource) {
 	}
 	for _, old := range g.members {
 		if s.groupOf[old] == id && !slices.ContainsFunc(members, func(m forestall.Resource) bool { return m.ID == old }) {
-			delete(s.resources, old)
+			s.dropResource(old)
 			delete(s.trails, old)
 			delete(g.progress, old)
 			delete(g.confirmed, old)

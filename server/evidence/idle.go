@@ -23,15 +23,17 @@ type idleScore struct {
 
 // idleness returns the cache key for the score of r, and the time of its newest evidence. The
 // key is the zero value if the evidence shows any risk.
-func (r *resource) idleness(in consolidate.Input, active bool) (idle idleScore, newest time.Time) {
-	idle = idleScore{in: in, active: active, items: len(r.evidence) + len(r.calm.all())}
+func (r *resource) idleness(in *consolidate.Input, active bool) (idle idleScore, newest time.Time) {
+	idle = idleScore{in: *in, active: active, items: len(r.evidence) + len(r.calm.all())}
 	newest = in.Calm.Newest
-	for _, e := range r.evidence {
-		if !e.Fresh(in.Now, consolidate.Skew) && e.Signal != detect.SignalUnusual {
+	for i := range r.evidence {
+		e := &r.evidence[i]
+		fresh := e.Fresh(in.Now, consolidate.Skew)
+		if !fresh && e.Signal != detect.SignalUnusual {
 			idle.expired = append(idle.expired, e.Signal)
 			continue
 		}
-		if !indicatesNothing(&e) || !e.Fresh(in.Now, consolidate.Skew) {
+		if !indicatesNothing(e) || !fresh {
 			return idleScore{}, newest
 		}
 		if e.Signal == detect.SignalUnusual {
@@ -54,4 +56,22 @@ func (a *idleScore) covers(next *idleScore) bool {
 		x.Calm.Fresh == y.Calm.Fresh && x.Calm.Expired == y.Calm.Expired &&
 		x.Kind == y.Kind && x.Workload == y.Workload && x.Horizon == y.Horizon && x.Scorer == y.Scorer && x.Anomaly == y.Anomaly &&
 		x.Promoted == y.Promoted && slices.Equal(x.Learned, y.Learned) && slices.Equal(x.Candidates, y.Candidates)
+}
+
+// renewScore does what a tick would do if it reused a score that is too low for a training example.
+// It reports false if the resource needs a tick.
+func (r *resource) renewScore(models *consolidate.Input, now time.Time) bool {
+	in := r.idle.in
+	in.Now, in.Calm = now, r.calm.summarize(now)
+	in.Learned, in.Promoted, in.Scorer, in.Candidates, in.Anomaly = models.Learned, models.Promoted, models.Scorer, models.Candidates, models.Anomaly
+	if len(r.evidence)+len(r.calm.all()) == 0 { // such as a cold standby
+		return r.report.Fresh == 0 && r.recent == nil
+	}
+	next, newest := r.idleness(&in, r.idle.active)
+	if !r.idle.covers(&next) || next.expired != nil || r.report.Fresh == 0 || r.report.Probability >= leastExampleScore {
+		return false
+	}
+	r.report.Score.At, r.shown.At = newest, newest
+	r.addRecent(now)
+	return true
 }

@@ -1,6 +1,7 @@
 package evidence
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
@@ -11,7 +12,7 @@ const (
 	lostAfter = 3 * time.Second
 	// backAfter is how long a lost node must report before it counts as running again.
 	backAfter = 10 * time.Second
-	// scanEvery limits how often Losses visits every node.
+	// scanEvery limits how often Losses visits every node. It is per 1,000 nodes, up to a second.
 	scanEvery = 200 * time.Millisecond
 )
 
@@ -41,7 +42,7 @@ func (l *Losses) Nodes(s *Store, state State, now time.Time) []forestall.NodeID 
 	if !l.since.Equal(s.since) {
 		*l = Losses{}
 	}
-	if now.Sub(l.scanned).Abs() < scanEvery {
+	if now.Sub(l.scanned).Abs() < min(scanEvery*time.Duration(1+len(l.nodes)/1000), time.Second) {
 		return l.lost
 	}
 	var newest time.Time
@@ -52,16 +53,13 @@ func (l *Losses) Nodes(s *Store, state State, now time.Time) []forestall.NodeID 
 	}
 	resumed := newest.Sub(l.newest).Abs() > reportTimeout // after an election or a gap, agents return one by one
 	next := Losses{since: s.since, scanned: now, newest: newest, nodes: make(map[forestall.NodeID]contact, len(l.nodes))}
+	unseen := new(node)
 	for listed := range state.Nodes() {
-		var n node
-		if seen := s.nodes[listed.ID]; seen != nil {
-			n = *seen
-		}
 		c, known := l.nodes[listed.ID]
 		if resumed || !known {
 			c.due = newest.Add(TTL)
 		}
-		c.update(&n, newest)
+		c.update(cmp.Or(s.nodes[listed.ID], unseen), newest)
 		if next.nodes[listed.ID] = c; c.lost {
 			next.lost = append(next.lost, listed.ID)
 		}

@@ -78,6 +78,9 @@ func describeProbe(e *forestall.Evidence) string {
 // supersede drops a node's earlier result of a probe that has become inconclusive, or the reverse.
 func (r *resource) supersede(e *forestall.Evidence) {
 	if name, inconclusive := strings.CutSuffix(e.Signal, forestall.InconclusiveSuffix); inconclusive || isProbeResult(name) {
+		if inconclusive {
+			r.checkedUntil = latest(r.checkedUntil, e.At.Add(dropAfter))
+		}
 		r.evidence.remove(func(old forestall.Evidence) bool {
 			return old.Vantage == e.Vantage && old.Signal != e.Signal && strings.TrimSuffix(old.Signal, forestall.InconclusiveSuffix) == name && old.At.Before(e.At)
 		})
@@ -88,7 +91,8 @@ func (r *resource) supersede(e *forestall.Evidence) {
 // One failing probe makes a node count as failing. A node that is not reporting is in neither
 // list, because a lost host cannot retract its last passing result.
 func (s *Store) probeResults(r *resource, now time.Time) (failing, passing []forestall.NodeID, newest time.Time) {
-	for _, e := range r.evidence {
+	for i := range r.evidence {
+		e := &r.evidence[i]
 		if !isProbeResult(e.Signal) || !e.Fresh(now, consolidate.Skew) {
 			continue
 		}

@@ -17,9 +17,11 @@ const (
 )
 
 const (
-	// dialEvery is the interval of the leader's TCP check while a resource looks healthy.
+	// dialEvery is the interval of the leader's TCP check while a resource looks healthy, per 2,000 resources.
 	// That check only establishes that no firewall blocks the leader.
 	dialEvery = 30 * time.Second
+	// maxRoutineDials bounds those checks per call of Dials, so that they do not delay the others.
+	maxRoutineDials = 100
 	// aloneFor is the extra time, after the grace period, for other nodes to confirm that a
 	// running resource has failed. After that, failing probes from its own agent are enough.
 	aloneFor = 10 * time.Second
@@ -129,10 +131,14 @@ func (s *Store) Dials(now time.Time) map[forestall.ResourceID]string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	due := map[forestall.ResourceID]string{}
+	routine := 0
 	for id, r := range s.resources {
-		suspect := !r.failingSince.IsZero() || s.node(r.owner).notReporting(now)
-		if r.address != "" && !r.runningWorker && (now.Sub(r.dialedAt) >= dialEvery || suspect && r.leaderHasPath()) {
+		switch {
+		case r.address == "" || r.runningWorker:
+		case r.leaderHasPath() && (!r.failingSince.IsZero() || s.node(r.owner).notReporting(now)):
 			due[id] = r.address
+		case routine < maxRoutineDials && now.Sub(r.dialedAt) >= dialEvery*time.Duration(1+len(s.resources)/2000):
+			due[id], routine = r.address, routine+1
 		}
 	}
 	return due

@@ -84,6 +84,10 @@ type Store struct {
 	episodes       map[forestall.ResourceID][]*episode
 	parsed         map[string]*consolidate.Shadow // decoded learned models by version; nil if one is unreadable
 
+	models    consolidate.Input // as of the last Tick
+	lastStamp Stamp             // never reused, not even after a Reset
+	scratch   stampedView       // saves an allocation in restamp
+
 	prerequisites scheduler.Prerequisites
 	failedChecks  map[forestall.GroupID][]scheduler.TakeoverTarget // index of node.failedChecks
 }
@@ -114,11 +118,18 @@ type task struct {
 }
 
 type resource struct {
+	owner      forestall.NodeID
+	evidence   set
+	calm       *calmSet  // evidence that a Stream keeps in compact form
+	reportedAt time.Time // latest report from its own agent; initially, when it was added
+	readyAt    time.Time
+	probed     int // probe results since it first became ready
+	passed     int // number of those that passed
+	// checkedUntil is how long a measurement may predate a restart, or supersede an inconclusive one.
+	checkedUntil time.Time
+
+	// A confirmation reads only the fields above, which share a few cache lines.
 	reach
-	idle         idleScore
-	owner        forestall.NodeID
-	evidence     set
-	calm         *calmSet // evidence that a Stream keeps in compact form
 	observed     forestall.Observed
 	committedAt  time.Time // time of its agent's last successful test commit
 	progressedAt time.Time // its agent last saw it complete work
@@ -131,10 +142,7 @@ type resource struct {
 	rates        *rates // nil without recent traffic
 	diverted     bool   // as of the last view: routers should send its new requests elsewhere
 	works        bool   // as of the last view: it could take requests
-	readyAt      time.Time
 	failingSince time.Time
-	probed       int // probe results since it first became ready
-	passed       int // number of those that passed
 	report       consolidate.Report
 	shown        forestall.FailureScore // the last score that had fresh evidence, for display
 	inputs       scheduler.Inputs       // of report
@@ -145,7 +153,8 @@ type resource struct {
 	startedAt    time.Time              // last restart; earlier evidence describes the previous process
 	reserved     bool                   // a cold standby for which its driver has no readiness check
 	standby      bool                   // as of the last tick
-	reportedAt   time.Time              // latest report from its own agent; initially, when it was added
+	idle         idleScore
+	stamped      stampedView
 }
 
 // Refusal describes the most recently rejected item from an agent.
@@ -213,7 +222,18 @@ func NewStore(reg prometheus.Registerer) (*Store, error) {
 	return s, nil
 }
 
+// dropResource also empties the record, to which the slots of a Stream may still point.
+func (s *Store) dropResource(id forestall.ResourceID) {
+	if r := s.resources[id]; r != nil {
+		*r = resource{}
+		delete(s.resources, id)
+	}
+}
+
 func (s *Store) clear() {
+	for id := range s.resources {
+		s.dropResource(id)
+	}
 	s.nodes, s.nodeView = map[forestall.NodeID]*node{}, nodeView{}
 	s.resources = map[forestall.ResourceID]*resource{}
 	s.groups, s.groupOf = map[forestall.GroupID]*group{}, map[forestall.ResourceID]forestall.GroupID{}
@@ -293,7 +313,7 @@ func (s *Store) Restarted(id forestall.ResourceID, at time.Time) {
 // restartedResource returns the empty record of a resource that was restarted at the given
 // time.
 func restartedResource(owner forestall.NodeID, at time.Time) resource {
-	return resource{owner: owner, startedAt: at, reportedAt: at}
+	return resource{owner: owner, startedAt: at, reportedAt: at, checkedUntil: at.Add(TTL)}
 }
 
 // Score returns a resource's latest score with its age at now, or false if there has

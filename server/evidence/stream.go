@@ -25,6 +25,12 @@ type slot struct {
 	observed *forestall.Observed
 	measure  float64
 	signal   unique.Handle[string] // keeps the name of evidence interned, for all resources to share
+
+	// stored is where evidence that shows no fault was last put, or nil.
+	stored *resource
+	index  int
+	at     int64 // its time there, in Unix nanoseconds
+	probe  bool  // it is the result of a probe
 }
 
 // Update is one report of a Stream.
@@ -103,6 +109,8 @@ func (st *Stream) confirm(in *intake, b heartbeat.Beat) {
 			sl.observed.At, sl.observed.CPU = at, sl.measure
 			observed = append(observed, sl.observed)
 			continue
+		case c == nil && !at.After(latest) && in.renewStored(sl, at):
+			continue
 		case c == nil:
 			e = *sl.evidence
 		default:
@@ -115,7 +123,10 @@ func (st *Stream) confirm(in *intake, b heartbeat.Beat) {
 			e = c.evidence()
 		}
 		e.At, e.Measure = at, sl.measure
-		in.addEvidence(e, sl.calm)
+		accepted := in.accepted
+		if in.addEvidence(e, sl.calm); sl.calm == nil {
+			in.locate(sl, in.accepted > accepted, at)
+		}
 	}
 	for _, o := range observed { // last, as in a full report
 		in.addObserved(*o)
@@ -130,6 +141,39 @@ func (in *intake) renew(r *resource, c *calmForecast, measure float64, at time.T
 	}
 	if c.at, c.measure = at.UnixNano(), measure; in.from == r.owner {
 		r.noteReport(at)
+	}
+	in.accepted++
+	return true
+}
+
+// locate records where the evidence of a slot is stored, if renewStored can confirm it.
+func (in *intake) locate(sl *slot, accepted bool, at time.Time) {
+	e := sl.evidence
+	if sl.stored = nil; accepted && e.Value == 0 && !e.Hard && !e.PassedBefore && e.Failure == "" {
+		r := in.resources[e.Resource]
+		if i, found := r.evidence.find(&forestall.Evidence{Signal: e.Signal, Vantage: in.from}); found {
+			sl.stored, sl.index, sl.at, sl.probe = r, i, at.UnixNano(), isProbeResult(e.Signal)
+		}
+	}
+}
+
+// renewStored is like renew for other evidence that shows no fault. It returns false if the stored
+// item has been moved or replaced, and while a rule of addEvidence may apply.
+func (in *intake) renewStored(sl *slot, at time.Time) bool {
+	r := sl.stored
+	if r == nil || sl.index >= len(r.evidence) || at.UnixNano() <= sl.at || !finite(sl.measure) {
+		return false
+	}
+	e := &r.evidence[sl.index]
+	if e.At.UnixNano() != sl.at || e.Value != 0 || e.Signal != sl.signal.Value() || e.Vantage != in.from ||
+		!sl.probe && !r.accepts(in.from, e.Signal) || at.Before(r.checkedUntil) {
+		return false
+	}
+	if e.At, e.Measure, sl.at = at.UTC(), sl.measure, at.UnixNano(); in.from == r.owner {
+		r.noteReport(e.At)
+	}
+	if sl.probe && !r.readyAt.IsZero() {
+		r.probed, r.passed = r.probed+1, r.passed+1
 	}
 	in.accepted++
 	return true

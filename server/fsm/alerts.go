@@ -26,7 +26,7 @@ func (t *tx) raiseAlert(c RaiseAlert) error {
 	switch {
 	case a.Name == "":
 		return badField("name", "", "specify the alert name")
-	case t.alerts.n >= MaxAlerts:
+	case t.alerts.len() >= MaxAlerts:
 		return fmt.Errorf("alert %s: limit of %d stored alerts reached: %w", a.Name, MaxAlerts, forestall.ErrRefused)
 	}
 	a.Since, a.Ended, a.Index = t.now, time.Time{}, t.index

@@ -128,7 +128,7 @@ func (t *tx) commands(r Request) error {
 func (t *tx) storeResult(id string, a storedResult) {
 	a.seq = t.nextSeq()
 	t.putResult(id, a)
-	for t.seen.n > keptResults {
+	for t.seen.len() > keptResults {
 		key, oldest, ok := t.seenOrder.root().Minimum()
 		if !ok {
 			panic("fsm: request results are missing from their index")

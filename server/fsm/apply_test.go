@@ -119,8 +119,8 @@ func TestOldestRequestResultsAreEvictedFirst(t *testing.T) {
 		r.index++
 		r.s, _, _ = r.s.Apply(r.index, e)
 	}
-	if r.s.seen.n != keptResults || r.s.seenOrder.n != keptResults {
-		t.Fatalf("%d results, %d in the index", r.s.seen.n, r.s.seenOrder.n)
+	if r.s.seen.len() != keptResults || r.s.seenOrder.len() != keptResults {
+		t.Fatalf("%d results, %d in the index", r.s.seen.len(), r.s.seenOrder.len())
 	}
 	for i, want := range map[int]bool{0: false, more - 1: false, more: true, keptResults + more - 1: true} {
 		if _, ok := r.s.seen.get(fmt.Sprintf("%05d", keptResults*3-i)); ok != want {
@@ -148,7 +148,7 @@ func TestGroupHistoryIsBounded(t *testing.T) {
 		t.Errorf("%d operations from %s to %s", len(ops), ops[0].ID, ops[len(ops)-1].ID)
 	}
 	r.must(DeleteGroup{ID: "shop", Disposition: forestall.Release})
-	for _, n := range []int{r.s.resources.n, r.s.resourcesOf.n, r.s.operations.n, r.s.operationsOf.n, r.s.decisions.n, r.s.decisionsOf.n, r.s.unfinished.n} {
+	for _, n := range []int{r.s.resources.len(), r.s.resourcesOf.len(), r.s.operations.len(), r.s.operationsOf.len(), r.s.decisions.len(), r.s.decisionsOf.len(), r.s.unfinished.len()} {
 		if n != 0 {
 			t.Errorf("the deleted group left %d records", n)
 		}

@@ -122,7 +122,7 @@ func (b Backup) Describe() forestall.Snapshot {
 	s := b.State
 	out := forestall.Snapshot{
 		Cluster: s.ClusterID(), Index: s.index, Term: b.Term, At: b.At, Server: b.Server, Version: b.Version,
-		Environments: s.environments.n, Nodes: s.nodes.n, Resources: s.resources.n, Holds: s.holds.n,
+		Environments: s.environments.len(), Nodes: s.nodes.len(), Resources: s.resources.len(), Holds: s.holds.len(),
 	}
 	for g := range s.Groups() {
 		all := s.ResourcesOf(g.Spec.ID)
@@ -140,7 +140,7 @@ func (b Backup) Describe() forestall.Snapshot {
 // Changes returns human-readable descriptions of how restoring b would change s.
 func (s State) Changes(b Backup) []string {
 	var out []string
-	nodes := s.nodes.n
+	nodes := s.nodes.len()
 	for n := range b.State.Nodes() {
 		if _, ok := s.Node(n.ID); !ok {
 			nodes++

@@ -52,6 +52,9 @@ func (s State) Hold(mode forestall.Mode, g forestall.GroupID, r forestall.Resour
 // HoldAt is like Hold, but evaluates expiry at now rather than at the time of the last
 // applied entry.
 func (s State) HoldAt(now time.Time, mode forestall.Mode, g forestall.GroupID, r forestall.ResourceID) (forestall.Hold, bool) {
+	if s.holds.len() == 0 && mode != forestall.Maintenance { // only maintenance also has windows
+		return forestall.Hold{}, false
+	}
 	res, placed := s.Resource(r)
 	if g == "" {
 		g = res.Group
@@ -185,9 +188,9 @@ type BudgetUse struct {
 // BudgetOf returns the usage of b across the fleet and in the failure domain env. The
 // domain result is zero except for the predictive budget.
 func (s State) BudgetOf(b Budget, env forestall.EnvironmentID) (fleet, domain BudgetUse) {
-	fleet.Limit = max(1, s.resources.n/10)
+	fleet.Limit = max(1, s.resources.len()/10)
 	if b == PredictiveBudget {
-		fleet.Limit, domain.Limit = max(1, s.resources.n*2/100), 1
+		fleet.Limit, domain.Limit = max(1, s.resources.len()*2/100), 1
 	}
 	evacuated := map[forestall.NodeID]bool{}
 	for _, id := range s.unfinished.all("") {
@@ -231,7 +234,7 @@ func (s State) checkBudget(o forestall.Operation) error {
 	fleet, domain := s.BudgetOf(b, env)
 	switch {
 	case fleet.Used > fleet.Limit:
-		return refusef("guard budget-fleet: %d %s operations would run; the limit is %d for %d resources", fleet.Used, b, fleet.Limit, s.resources.n)
+		return refusef("guard budget-fleet: %d %s operations would run; the limit is %d for %d resources", fleet.Used, b, fleet.Limit, s.resources.len())
 	case domain.Used > domain.Limit:
 		return refusef("guard budget-domain: %d %s operations would run in %s; the limit is %d", domain.Used, b, env, domain.Limit)
 	}

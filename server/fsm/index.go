@@ -134,14 +134,21 @@ func (s State) UnhealthyCount(e forestall.EnvironmentID) int {
 }
 
 // FleetSize returns the number of resources.
-func (s State) FleetSize() int { return s.resources.n }
+func (s State) FleetSize() int { return s.resources.len() }
+
+// RunningCount returns the length of RunningOperations.
+func (s State) RunningCount() int { return s.unfinished.len() }
+
+// GroupCount returns the number of groups.
+func (s State) GroupCount() int { return s.groups.len() }
 
 // GroupIDs lists the IDs of all groups.
 func (s State) GroupIDs() []forestall.GroupID {
-	ids := make([]forestall.GroupID, 0, s.groups.n)
-	for g := range s.Groups() {
-		ids = append(ids, g.Spec.ID)
-	}
+	ids := make([]forestall.GroupID, 0, s.groups.len())
+	s.groups.root().Walk(func(_ []byte, g any) bool { // without a copy of each record
+		ids = append(ids, g.(*forestall.Group).Spec.ID)
+		return false
+	})
 	return ids
 }
 

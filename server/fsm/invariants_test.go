@@ -334,7 +334,7 @@ func invariants(before, after State) error {
 			return fmt.Errorf("%s has a future timestamp", o.ID)
 		}
 	}
-	if after.resourcesOf.n != after.resources.n || after.operationsOf.n != after.operations.n {
+	if after.resourcesOf.len() != after.resources.len() || after.operationsOf.len() != after.operations.len() {
 		return fmt.Errorf("secondary indexes are inconsistent")
 	}
 	for r := range after.Resources() {

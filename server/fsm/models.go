@@ -115,7 +115,7 @@ func (t *tx) forgetModel() {
 			oldest = m
 		}
 	}
-	if t.models.n >= keptModels && oldest.Version != "" {
+	if t.models.len() >= keptModels && oldest.Version != "" {
 		t.models.del(oldest.Version)
 	}
 }
@@ -144,7 +144,7 @@ func (t *tx) recordAlarm(c RecordAlarm) error {
 }
 
 func (t *tx) forgetAlarm() {
-	if t.alarms.n <= keptAlarms {
+	if t.alarms.len() <= keptAlarms {
 		return
 	}
 	all := t.alarms.list("")

@@ -21,7 +21,7 @@ func (s State) Occupancy(e forestall.EnvironmentID) []NodeSlots {
 }
 
 // NodeCount returns the number of nodes.
-func (s State) NodeCount() int { return s.nodes.n }
+func (s State) NodeCount() int { return s.nodes.len() }
 
 func (s *State) putNodeRecord(n forestall.Node) {
 	if old, _ := s.Node(n.ID); old.Environment != n.Environment {

@@ -101,7 +101,7 @@ func TestFlippedBitInBackupIsDetected(t *testing.T) {
 func TestBackupOmitsJoinTokensAndHistory(t *testing.T) {
 	r := populated(t)
 	s := r.s.Saved()
-	if n := s.tokens.n + s.seen.n + s.operations.n + s.decisions.n; n > 0 || s.groups.n != r.s.groups.n || s.resources.n != r.s.resources.n || s.holds.n != r.s.holds.n {
+	if n := s.tokens.len() + s.seen.len() + s.operations.len() + s.decisions.len(); n > 0 || s.groups.len() != r.s.groups.len() || s.resources.len() != r.s.resources.len() || s.holds.len() != r.s.holds.len() {
 		t.Errorf("%s", describe(s))
 	}
 	if err := s.checkConsistency(); err != nil {
@@ -250,7 +250,7 @@ func TestRestoreRevertsSpecsAndKeepsRuntimeState(t *testing.T) {
 	if g := r.group("db"); g.Spec.Policy.Autonomy == forestall.Auto || g.Epoch != before.Epoch || r.resource("db-1").Role != forestall.RoleWriter {
 		t.Errorf("%+v", g)
 	}
-	if len(r.s.Recovering()) != 3 || !r.s.Cluster().Known.IsZero() || r.s.parts.n > 0 {
+	if len(r.s.Recovering()) != 3 || !r.s.Cluster().Known.IsZero() || r.s.parts.len() > 0 {
 		t.Errorf("%s", describe(r.s))
 	}
 	other := newReplica(t)
@@ -300,7 +300,7 @@ func TestQuorumRecoveryEndsOperationsAndDropsJoinTokens(t *testing.T) {
 	r.must(PutToken{forestall.JoinToken{ID: "t-1", Hash: bytes.Repeat([]byte{9}, 32), Role: "server", ExpiresAt: noon.Add(time.Hour)}})
 	r.must(StartOperation{operation("op", forestall.Switchover, "db", "db-1", "db-2")})
 	s := r.s.Recover(noon.Add(time.Hour), "s1 goes on alone")
-	if o, _ := s.Operation("op"); o.State != forestall.FailedOperation || len(s.RunningOperations()) > 0 || s.tokens.n > 0 || len(s.Awaited()) != 4 {
+	if o, _ := s.Operation("op"); o.State != forestall.FailedOperation || len(s.RunningOperations()) > 0 || s.tokens.len() > 0 || len(s.Awaited()) != 4 {
 		t.Errorf("%s", describe(s))
 	}
 	if err := s.checkConsistency(); err != nil {

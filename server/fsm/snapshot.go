@@ -436,7 +436,7 @@ func (s *State) checkConsistency() error {
 	bad := func(format string, args ...any) error {
 		return fmt.Errorf("%w: "+format, append([]any{ErrCorrupt}, args...)...)
 	}
-	if s.decisionsOf.n != s.decisions.n || s.seenOrder.n != s.seen.n {
+	if s.decisionsOf.len() != s.decisions.len() || s.seenOrder.len() != s.seen.len() {
 		return bad("two records have the same sequence number")
 	}
 	for r := range s.Resources() {

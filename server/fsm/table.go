@@ -14,12 +14,19 @@ type table[T any] struct{ untypedTable }
 
 // untypedTable stores the values of a table[T] as *T. It is not generic, because the compiler would
 // instantiate the whole radix tree for each table in every package that uses a State.
-type untypedTable struct {
+//
+// It is one word, because every method call copies a State.
+type untypedTable struct{ data *tableData }
+
+// tableData is immutable unless txn is set.
+type tableData struct {
 	tree *iradix.Tree[any]
 	txn  *iradix.Txn[any]
 	n    int
 	undo []change
 }
+
+var emptyTable = &tableData{tree: iradix.New[any]()}
 
 // change is an undo log record: the value of a key before a write.
 type change struct {
@@ -28,75 +35,87 @@ type change struct {
 	had bool
 }
 
-func (t *untypedTable) root() *iradix.Node[any] {
-	switch {
-	case t.txn != nil:
-		return t.txn.Root()
-	case t.tree != nil:
-		return t.tree.Root()
-	default:
-		return &iradix.Node[any]{}
+func (t untypedTable) read() *tableData {
+	if t.data == nil {
+		return emptyTable
 	}
+	return t.data
 }
 
-func (t *untypedTable) open() *iradix.Txn[any] {
-	if t.txn == nil {
-		if t.tree == nil {
-			t.tree = iradix.New[any]()
-		}
-		t.txn = t.tree.Txn()
+func (t untypedTable) len() int { return t.read().n }
+
+// written returns the writes since the last accept.
+func (t untypedTable) written() []change { return t.read().undo }
+
+func (t untypedTable) root() *iradix.Node[any] {
+	d := t.read()
+	if d.txn != nil {
+		return d.txn.Root()
 	}
-	return t.txn
+	return d.tree.Root()
+}
+
+func (t *untypedTable) open() *tableData {
+	if d := t.read(); d.txn == nil {
+		t.data = &tableData{txn: d.tree.Txn(), n: d.n}
+	}
+	return t.data
 }
 
 func (t *untypedTable) insert(key string, v any) {
-	k := []byte(key)
-	old, had := t.open().Insert(k, v)
+	d, k := t.open(), []byte(key)
+	old, had := d.txn.Insert(k, v)
 	if !had {
-		t.n++
+		d.n++
 	}
-	t.undo = append(t.undo, change{k, old, had})
+	d.undo = append(d.undo, change{k, old, had})
 }
 
 func (t *untypedTable) del(key string) {
-	k := []byte(key)
-	if old, had := t.open().Delete(k); had {
-		t.n--
-		t.undo = append(t.undo, change{k, old, true})
+	d, k := t.open(), []byte(key)
+	if old, had := d.txn.Delete(k); had {
+		d.n--
+		d.undo = append(d.undo, change{k, old, true})
 	}
 }
 
 // rollback undoes every write since the last accept.
 func (t *untypedTable) rollback() {
-	for i := len(t.undo) - 1; i >= 0; i-- {
-		switch c := t.undo[i]; {
+	d := t.read()
+	for i := len(d.undo) - 1; i >= 0; i-- {
+		switch c := d.undo[i]; {
 		case c.had:
-			if _, had := t.txn.Insert(c.key, c.old); !had {
-				t.n++
+			if _, had := d.txn.Insert(c.key, c.old); !had {
+				d.n++
 			}
 		default:
-			t.txn.Delete(c.key)
-			t.n--
+			d.txn.Delete(c.key)
+			d.n--
 		}
 	}
-	t.undo = t.undo[:0]
+	t.accept()
 }
 
-func (t *untypedTable) accept() { t.undo = t.undo[:0] }
+func (t *untypedTable) accept() {
+	if d := t.read(); d.txn != nil {
+		d.undo = d.undo[:0]
+	}
+}
 
 // freeze commits the transaction. Readers of the old tree are unaffected.
 func (t *untypedTable) freeze() {
-	if t.txn != nil {
-		t.tree = t.txn.Commit()
+	if d := t.read(); d.txn != nil {
+		t.data = &tableData{tree: d.txn.Commit(), n: d.n}
 	}
-	t.txn, t.undo = nil, nil
 }
 
 func (t *table[T]) put(key string, v T) { t.insert(key, &v) }
 
-func (t *table[T]) get(key string) (T, bool) {
-	v, ok := t.root().Get([]byte(key))
-	return stored[T](v), ok
+func (t *table[T]) get(key string) (zero T, _ bool) {
+	if v, ok := t.root().Get([]byte(key)); ok {
+		return *v.(*T), true
+	}
+	return zero, false
 }
 
 // stored returns a value of an untypedTable as a T, or the zero T if v is nil.

@@ -59,16 +59,21 @@ func (l *Loop) evaluateModels(ctx context.Context, now time.Time) {
 	}
 }
 
-// notablePredictions returns the predictions that are positive, or were recently.
+// notable reports whether a prediction is positive, or was recently.
+func (l *Loop) notable(p *scheduler.ModelPredictions) bool {
+	for model, permille := range p.By {
+		if permille >= p.Policy.PreProvision*10 || l.positives[modelKey{p.Resource.ID, model}] != 0 {
+			return true
+		}
+	}
+	return false
+}
+
 func (l *Loop) notablePredictions() (notable []scheduler.ModelPredictions) {
 	for _, predictions := range l.predictions {
 		for i := range predictions {
-			p := &predictions[i]
-			for model, permille := range p.By {
-				if permille >= p.Policy.PreProvision*10 || l.positives[modelKey{p.Resource.ID, model}] != 0 {
-					notable = append(notable, *p)
-					break
-				}
+			if l.notable(&predictions[i]) {
+				notable = append(notable, predictions[i])
 			}
 		}
 	}

@@ -25,7 +25,8 @@ type Assigner struct {
 
 	lost    []forestall.NodeID // sorted; see SetLost
 	flipped []forestall.NodeID // lost or back since the last Update
-	running []forestall.Node   // the nodes that are not lost
+
+	pool, running probingPool // all nodes, and those that are not lost
 }
 
 type cachedGroup struct {
@@ -154,7 +155,7 @@ func (a *Assigner) updateNodes(s fsm.State) (groups []forestall.GroupID) {
 	if len(joined)+len(left) == 0 {
 		return nil
 	}
-	joined = slices.Grow(joined, peersPerResource)
+	a.pool = newProbingPool(a.nodes)
 	for id, g := range a.groups {
 		if g.spec.Confined { // its routers and probing nodes are not cached
 			groups = append(groups, id)
@@ -168,16 +169,7 @@ func (a *Assigner) updateNodes(s fsm.State) (groups []forestall.GroupID) {
 			if r.probingNodes == nil {
 				continue
 			}
-			candidates := joined // only a new node can outrank those already selected
-			for _, selected := range r.probingNodes {
-				if _, gone := left[selected]; gone {
-					candidates = a.nodes
-					break
-				}
-				n, _ := s.Node(selected)
-				candidates = append(candidates, n)
-			}
-			if next := ProbingNodes(r.Resource, candidates); !slices.Equal(next, r.probingNodes) {
+			if next := a.pool.selectFor(&r.Resource, g.spec); !slices.Equal(next, r.probingNodes) {
 				r.probingNodes, groups = next, append(groups, id)
 			}
 		}
@@ -187,7 +179,7 @@ func (a *Assigner) updateNodes(s fsm.State) (groups []forestall.GroupID) {
 
 // updateRunning returns the groups whose substitute probing nodes may have changed.
 func (a *Assigner) updateRunning() (groups []forestall.GroupID) {
-	a.running = slices.DeleteFunc(append(a.running[:0], a.nodes...), func(n forestall.Node) bool { return a.isLost(n.ID) })
+	a.running = a.pool.without(a.isLost)
 	for _, n := range a.flipped {
 		groups = slices.AppendSeq(groups, maps.Keys(a.shares[n]))
 	}
@@ -204,7 +196,7 @@ func (a *Assigner) updateRunning() (groups []forestall.GroupID) {
 // selection.
 func (a *Assigner) substitutes(spec forestall.GroupSpec, r forestall.Resource, group []forestall.Resource) []forestall.NodeID {
 	group = slices.DeleteFunc(slices.Clone(group), func(m forestall.Resource) bool { return m.ID != r.ID && a.isLost(m.Node) })
-	return probers(r, group, ProbingNodes(r, eligibleNodes(spec, a.running)))
+	return probers(r, group, a.running.selectFor(&r, &spec))
 }
 
 func (a *Assigner) updateGroup(s fsm.State, id forestall.GroupID) {
@@ -222,7 +214,6 @@ func (a *Assigner) updateGroup(s fsm.State, id forestall.GroupID) {
 	}
 	resources := s.ResourcesOf(id)
 	c, shares := old.update(s, g, resources), map[forestall.NodeID]share{}
-	reached := eligibleNodes(g.Spec, a.nodes)
 	if c.routed != nil && len(g.Spec.Listen.Nodes) == 0 && !g.Spec.Confined {
 		a.everywhere[id] = c.routed
 	} else {
@@ -233,8 +224,10 @@ func (a *Assigner) updateGroup(s fsm.State, id forestall.GroupID) {
 			for _, n := range g.Spec.Listen.Nodes {
 				shares[n] = share{group: c.routed}
 			}
-			for i := 0; len(g.Spec.Listen.Nodes) == 0 && i < len(reached); i++ {
-				shares[reached[i].ID] = share{group: c.routed}
+			for i := 0; len(g.Spec.Listen.Nodes) == 0 && i < len(a.nodes); i++ {
+				if g.Spec.Reaches(a.nodes[i].Environment) {
+					shares[a.nodes[i].ID] = share{group: c.routed}
+				}
 			}
 		}
 	}
@@ -246,7 +239,7 @@ func (a *Assigner) updateGroup(s fsm.State, id forestall.GroupID) {
 		cached, nodes := old.resource(r, spec, restartsWithoutServers(g, r, a.holds)), []forestall.NodeID{r.Node}
 		if r.Address != "" {
 			if cached.probingNodes == nil || g.Spec.Confined || old.spec.Confined {
-				cached.probingNodes = ProbingNodes(r, reached)
+				cached.probingNodes = a.pool.selectFor(&r, c.spec)
 			}
 			nodes = append(nodes, probers(r, resources, cached.probingNodes)...)
 			if slices.ContainsFunc(nodes[1:], a.isLost) {
@@ -275,19 +268,6 @@ func (a *Assigner) updateGroup(s fsm.State, id forestall.GroupID) {
 		a.shares[n][id], c.nodes = sh, append(c.nodes, n)
 	}
 	a.groups[id] = c
-}
-
-// eligibleNodes returns the candidates that may route or probe for a group without being named in it.
-func eligibleNodes(spec forestall.GroupSpec, candidates []forestall.Node) (nodes []forestall.Node) {
-	if !spec.Confined {
-		return candidates
-	}
-	for _, n := range candidates {
-		if spec.Reaches(n.Environment) {
-			nodes = append(nodes, n)
-		}
-	}
-	return nodes
 }
 
 func (c cachedGroup) update(s fsm.State, g forestall.Group, resources []forestall.Resource) cachedGroup {

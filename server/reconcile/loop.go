@@ -73,12 +73,13 @@ type Config struct {
 }
 
 // Loop holds the in-memory state of one leadership. Everything durable is in the Raft
-// log. Except for Commit and Decision, its methods must be called from one goroutine.
+// log. Except for Commit, Decision and Unsteady, its methods must be called from one goroutine.
 type Loop struct {
 	cfg             Config
 	schedule        schedule
 	latest          sync.Map                                           // each group's newest forestall.Decision, recorded or not
-	predictions     map[forestall.GroupID][]scheduler.ModelPredictions // as of each group's last score
+	unsteady        sync.Map                                           // the groups whose newest decision is not of the class "steady"
+	predictions     map[forestall.GroupID][]scheduler.ModelPredictions // the notable ones, as of each group's last score
 	peersAt         time.Time                                          // when peer addresses were last compared
 	recorded        map[forestall.GroupID]forestall.Decision
 	refused         map[forestall.GroupID]refusal
@@ -100,7 +101,7 @@ type Loop struct {
 // New returns the Loop for a new leadership.
 func New(cfg Config) *Loop {
 	return &Loop{
-		schedule: schedule{watched: map[forestall.GroupID]bool{}, replanAt: map[forestall.GroupID]time.Time{}, lateSince: map[forestall.GroupID]time.Time{}},
+		schedule: schedule{watched: map[forestall.GroupID]bool{}, quiet: map[forestall.GroupID]quietGroup{}, lateSince: map[forestall.GroupID]time.Time{}, deferredSince: map[forestall.GroupID]time.Time{}},
 		cfg:      cfg, predictions: map[forestall.GroupID][]scheduler.ModelPredictions{}, recorded: map[forestall.GroupID]forestall.Decision{},
 		narrowing: map[forestall.GroupID]uint64{}, refused: map[forestall.GroupID]refusal{}, analyses: map[forestall.OperationID]*canaryAnalysis{},
 		positives: map[modelKey]uint32{}, failed: map[forestall.ResourceID]string{}, blindSpots: map[forestall.ResourceID]blindSpot{},
@@ -124,22 +125,25 @@ func (r refusal) backOff(now time.Time) refusal {
 // Step runs one reconcile pass over all groups. Tick and Pass do the same work
 // incrementally.
 func (l *Loop) Step(ctx context.Context, now time.Time) {
-	clear(l.schedule.replanAt)
+	clear(l.schedule.quiet)
 	l.peersAt = time.Time{}
-	l.reconcile(ctx, sorted(slices.AppendSeq(l.cfg.State().GroupIDs(), maps.Keys(l.predictions))), now) // includes deleted groups
+	l.reconcile(ctx, sorted(slices.AppendSeq(l.cfg.State().GroupIDs(), maps.Keys(l.predictions))), unchangedGroups{}, now) // includes deleted groups
 }
 
 // reconcile scores the given groups, and plans those that need it. Each stage reads the
 // latest state, because the previous stage may have changed it. A failed proposal is
 // recomputed in a later pass.
-func (l *Loop) reconcile(ctx context.Context, groups []forestall.GroupID, now time.Time) {
+func (l *Loop) reconcile(ctx context.Context, groups []forestall.GroupID, unchanged unchangedGroups, now time.Time) {
 	planning := now.Sub(l.cfg.Since) >= evidence.TTL/2
 	l.clock, now = now, now.UTC()
 	l.cfg.Agents.Assign(l.cfg.State())
 	view, quiet := l.score(groups, now)
-	l.probed = view.Seen
-	l.recordLag(ctx, groups, now)
 	active := slices.DeleteFunc(slices.Clone(groups), func(id forestall.GroupID) bool { return quiet[id] && l.schedule.canSkip(id, now) })
+	if l.probed = view.Seen; len(unchanged.ids) > 0 {
+		maps.Copy(unchanged.seen, view.Seen)
+		groups, l.probed = sorted(append(groups, unchanged.ids...)), unchanged.seen
+	}
+	l.recordLag(ctx, groups, now)
 	if len(active) > 0 || len(l.cfg.State().Storms()) > 0 {
 		view.Nodes = l.cfg.Seen.ViewNodes(now)
 		l.assess(ctx, view, active, now)
@@ -170,22 +174,30 @@ func (l *Loop) reconcile(ctx context.Context, groups []forestall.GroupID, now ti
 func (l *Loop) score(groups []forestall.GroupID, now time.Time) (scheduler.View, map[forestall.GroupID]bool) {
 	s := l.cfg.State()
 	l.cfg.Seen.TickGroups(s, groups, now)
-	view, quiet := l.cfg.Seen.ViewGroups(groups, now), make(map[forestall.GroupID]bool, len(groups))
+	view, quiet := l.cfg.Seen.ViewGroups(nil, now), make(map[forestall.GroupID]bool, len(groups))
 	for _, id := range groups {
 		if g, exists := s.Group(id); exists {
-			quiet[id], l.predictions[id] = scheduler.Quiet(s, view, g, now), l.predictions[id][:0]
+			stamp := l.cfg.Seen.ExtendStamped(view, id, now)
+			if quiet[id], l.predictions[id] = scheduler.Quiet(s, view, g, now), nil; !quiet[id] {
+				stamp = 0
+			}
+			l.schedule.scored(s, &g, stamp)
 			l.schedule.noteLate(id, !quiet[id] && s.NodeCount() > passSize && scheduler.OnlyLate(s, view, g, now), l.clock)
 			continue
 		}
 		delete(l.schedule.lateSince, id)
+		delete(l.schedule.deferredSince, id)
 		l.schedule.forget(id)
 		l.latest.Delete(id)
+		l.unsteady.Delete(id)
 		delete(l.predictions, id)
 		delete(l.recorded, id)
 		delete(l.refused, id)
 	}
 	for _, p := range scheduler.PredictionsOf(s, view, groups, now) {
-		l.predictions[p.Resource.Group] = append(l.predictions[p.Resource.Group], p)
+		if l.notable(&p) {
+			l.predictions[p.Resource.Group] = append(l.predictions[p.Resource.Group], p)
+		}
 	}
 	return view, quiet
 }
@@ -195,6 +207,22 @@ func (l *Loop) Decision(g forestall.GroupID) (forestall.Decision, bool) {
 	latest, _ := l.latest.Load(g)
 	d, ok := latest.(forestall.Decision)
 	return d, ok
+}
+
+func (l *Loop) setLatest(d forestall.Decision) {
+	if l.latest.Store(d.Group, d); d.Class == "steady" {
+		l.unsteady.Delete(d.Group)
+	} else {
+		l.unsteady.Store(d.Group, true)
+	}
+}
+
+// Unsteady returns the groups for which the planner wants or awaits something, in any order.
+func (l *Loop) Unsteady() (groups []forestall.GroupID) {
+	for id := range l.unsteady.Range {
+		groups = append(groups, id.(forestall.GroupID))
+	}
+	return groups
 }
 
 // assess commits the resources' health transitions.
@@ -220,13 +248,17 @@ func (l *Loop) plan(ctx context.Context, view scheduler.View, groups []forestall
 	var b batch
 	for draft := range scheduler.DraftsOf(s, view, groups, now) {
 		d := draft.Decision
-		l.latest.Store(d.Group, d)
+		l.setLatest(d)
 		l.schedule.planned(d.Group, quiet[d.Group] && d.Operation == "", now)
 		prev, known := l.lastRecorded(s, d.Group)
 		if known && !scheduler.Changed(prev, d) && d.Operation == "" {
+			delete(l.schedule.deferredSince, d.Group)
 			prev.Waited++ // safety rule 11: the count is committed with the next decision that differs
 			l.recorded[d.Group] = prev
 			l.cfg.Seen.SetRepeats(d.Group, prev.ID, prev.Waited)
+			continue
+		}
+		if known && l.schedule.defers(&d, s.RunningCount(), l.clock) {
 			continue
 		}
 		if wait, refused := l.refused[d.Group]; refused && now.Before(wait.until) {
@@ -235,7 +267,7 @@ func (l *Loop) plan(ctx context.Context, view scheduler.View, groups []forestall
 		if d = draft.Sealed(); known && !scheduler.Changed(prev, d) && d.Operation == "" { // a repeat of the decision that reports an unencodable snapshot
 			continue
 		}
-		l.latest.Store(d.Group, d)
+		l.setLatest(d)
 		var commands []fsm.Command
 		if stored, ok := s.Decision(prev.ID); known && ok && stored.Waited < prev.Waited {
 			commands = append(commands, fsm.RecordDecision{Decision: prev})

@@ -51,7 +51,7 @@ func (l *Loop) advanceOnce(ctx context.Context, ids []forestall.OperationID, now
 		seen.Progressed = l.cfg.Seen.Progressed(operation.TaskOf(op))
 		if res := seen.Tasks[operation.TaskOf(op)]; op.Kind == forestall.Restart && res.Done && !res.OK {
 			g, _ := s.Group(op.Group)
-			seen.Replaceable = g.Spec.Capabilities().HoldsData && scheduler.Replaceable(s, l.cfg.Seen.View(s, now), g, now)
+			seen.Replaceable = g.Spec.Capabilities().HoldsData && scheduler.Replaceable(s, l.cfg.Seen.ViewOf(s, op.Group, now), g, now)
 		}
 		seen.Serving = l.servingDependencies(s, op, now)
 		step := l.next(s, op, seen, now)

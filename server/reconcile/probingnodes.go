@@ -13,35 +13,11 @@ import (
 const peersPerResource = 2
 
 // ProbingNodes selects the nodes that probe r if its group has too few other members.
-// It uses rendezvous hashing, so
+// It uses rendezvous hashing among the nodes that follow r on a hash ring, so
 // adding or removing a node reassigns few probes. It prefers nodes in other
 // environments, because a node that fails together with r cannot report it.
 func ProbingNodes(r forestall.Resource, nodes []forestall.Node) []forestall.NodeID {
-	prefix := fnv1a(fnv1a(fnvOffset, string(r.ID)), "\x00")
-	best := make([]candidate, 0, peersPerResource+1)
-	for i := range nodes {
-		n := &nodes[i]
-		if n.ID == r.Node {
-			continue
-		}
-		c := candidate{node: n.ID, rank: fnv1a(prefix, string(n.ID))}
-		if n.Environment == r.Environment {
-			c.near = 1
-		}
-		at := len(best)
-		for at > 0 && c.before(best[at-1]) {
-			at--
-		}
-		if at < peersPerResource {
-			best = slices.Insert(best, at, c)
-			best = best[:min(len(best), peersPerResource)]
-		}
-	}
-	out := make([]forestall.NodeID, len(best))
-	for i, c := range best {
-		out[i] = c.node
-	}
-	return out
+	return newProbingPool(nodes).selectFor(&r, &forestall.GroupSpec{})
 }
 
 // probers selects the other nodes that probe r. Nodes with an active or standby member of r's

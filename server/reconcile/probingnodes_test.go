@@ -23,3 +23,24 @@ func TestProbingNodesPreferOtherEnvironments(t *testing.T) {
 		}
 	}
 }
+
+func TestProbesAreSpreadOverALargeFleet(t *testing.T) {
+	var nodes []forestall.Node
+	for i := range 3000 {
+		nodes = append(nodes, forestall.Node{ID: forestall.NodeID(fmt.Sprintf("n%04d", i)), Environment: forestall.EnvironmentID(fmt.Sprint("site", i%3))})
+	}
+	all, fewer, load, moved := newProbingPool(nodes), newProbingPool(nodes[1:]), map[forestall.NodeID]int{}, 0
+	for i := range 4 * len(nodes) {
+		r := forestall.Resource{ID: forestall.ResourceID(fmt.Sprintf("g%05d-1", i)), Node: nodes[i/4].ID, Environment: nodes[i/4].Environment}
+		from := all.selectFor(&r, &forestall.GroupSpec{})
+		if load[from[0]]++; load[from[0]] > 24 {
+			t.Fatalf("%s is the first choice for six times its share", from[0])
+		}
+		if from[0] != fewer.selectFor(&r, &forestall.GroupSpec{})[0] {
+			moved++
+		}
+	}
+	if moved > 48 {
+		t.Errorf("the removal of one node moved %d probes", moved)
+	}
+}

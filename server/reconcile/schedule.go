@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -9,6 +10,7 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/scheduler"
 )
 
 // TickEvery is the interval at which the leader calls Loop.Tick.
@@ -28,6 +30,10 @@ const (
 	// halfPaceAbove is the number of groups above which those that need no action are scored and
 	// planned half as often. At a lower rate, their scores would become stale in between.
 	halfPaceAbove = 256
+	// replansPerSecond lengthens that interval in a fleet of thousands, up to maxReplanQuiet.
+	replansPerSecond, maxReplanQuiet = 100, time.Minute
+	// confirmSize is the number of unchanged groups that one pass confirms besides.
+	confirmSize = 512
 	// awaitLate is how long planning waits for the late evidence of a group that shows no fault,
 	// in a fleet larger than passSize.
 	awaitLate = 2 * evidence.TTL
@@ -35,13 +41,24 @@ const (
 
 // schedule decides which groups each reconcile pass covers.
 type schedule struct {
-	mark      fsm.Mark                        // state at the start of the last pass
-	due       []forestall.GroupID             // waiting for a pass
-	rotation  []forestall.GroupID             // not yet scored in this round of the fleet
-	fleetSize int                             // number of groups at the start of that round
-	watched   map[forestall.GroupID]bool      // not quiet, so planned at every tick
-	replanAt  map[forestall.GroupID]time.Time // of quiet groups
+	mark      fsm.Mark                   // state at the start of the last pass
+	due       []forestall.GroupID        // waiting for a pass
+	rotation  []forestall.GroupID        // not yet scored in this round of the fleet
+	fleetSize int                        // number of groups at the start of that round
+	watched   map[forestall.GroupID]bool // not quiet, so planned at every tick
+	quiet     map[forestall.GroupID]quietGroup
 	lateSince map[forestall.GroupID]time.Time // when each group's evidence became late
+
+	deferredSince map[forestall.GroupID]time.Time // see defers
+}
+
+// quietGroup is a group of a large fleet whose last plan needed no action.
+type quietGroup struct {
+	replanAt time.Time
+	stamp    evidence.Stamp // when it was last scored
+	// tracked is true if passes must follow inputs that the stamp does not cover, such as its lease
+	// or its replication positions.
+	tracked bool
 }
 
 // Tick schedules the periodic work for Pass: all groups that need attention, and enough
@@ -76,24 +93,64 @@ func (l *Loop) Pass(ctx context.Context, now time.Time) (more bool) {
 	}
 	groups := append(changes.Groups, l.cfg.Seen.Urgent()...)
 	for _, id := range groups {
-		delete(q.replanAt, id)
+		delete(q.quiet, id)
 	}
 	// Scheduled work gets a share of every pass, so that a stream of changes cannot starve it.
 	n := passSize
 	if len(groups) > 0 && q.fleetSize > passSize {
 		n = max(passSize/4, len(groups))
 	}
-	n = min(n, len(q.due))
-	groups, q.due = append(groups, q.due[:n]...), q.due[n:]
 	units := s.Units()
+	scheduled, unchanged := l.takeDue(n, len(groups) > 0, now.UTC())
+	groups = append(groups, scheduled...)
 	for _, id := range groups { // dependent groups are planned together
 		groups = append(groups, units[id]...)
 		for _, other := range units[id] {
-			delete(q.replanAt, other)
+			delete(q.quiet, other)
 		}
 	}
-	l.reconcile(ctx, sorted(groups), now)
+	l.reconcile(ctx, sorted(groups), unchanged, now)
 	return len(q.due) > 0
+}
+
+// unchangedGroups lists the tracked groups that need no new score, with their observations.
+type unchangedGroups struct {
+	ids  []forestall.GroupID
+	seen map[forestall.ResourceID]scheduler.Observation
+}
+
+// takeDue returns up to n scheduled groups to score. On its way, it confirms the quiet groups
+// whose inputs have not changed.
+func (l *Loop) takeDue(n int, hurried bool, now time.Time) (changed []forestall.GroupID, unchanged unchangedGroups) {
+	q, limit := &l.schedule, n+confirmSize
+	if hurried {
+		limit = n + confirmSize/4
+	}
+	unchanged.seen = map[forestall.ResourceID]scheduler.Observation{}
+	for ; len(q.due) > 0 && len(changed) < n && limit > 0; q.due, limit = q.due[1:], limit-1 {
+		id := q.due[0]
+		g, seen := q.quiet[id], unchanged.seen
+		if !g.tracked {
+			seen = nil
+		}
+		if g.stamp == 0 || !q.canSkip(id, now) || l.cfg.Seen.Confirm(id, seen, now) != g.stamp {
+			changed = append(changed, id)
+		} else if g.tracked {
+			unchanged.ids = append(unchanged.ids, id)
+		}
+	}
+	return changed, unchanged
+}
+
+// scored records the inputs of a group's latest score.
+func (q *schedule) scored(s fsm.State, g *forestall.Group, stamp evidence.Stamp) {
+	entry := q.quiet[g.Spec.ID]
+	entry.stamp, entry.tracked = stamp, g.Spec.WriterPolicy != forestall.Multi || g.Spec.Process == nil || s.Federation().Log
+	q.quiet[g.Spec.ID] = entry
+}
+
+func (q *schedule) replanEvery() time.Duration {
+	return min(max(q.paced(replanQuiet), time.Duration(q.fleetSize/replansPerSecond)*time.Second), maxReplanQuiet)
 }
 
 // paced returns the interval for periodic work on groups that need no action. It is doubled in
@@ -107,22 +164,24 @@ func (q *schedule) paced(interval time.Duration) time.Duration {
 
 // planned records that a group was planned, and whether it needs attention.
 func (q *schedule) planned(id forestall.GroupID, quiet bool, now time.Time) {
+	entry := q.quiet[id]
 	q.forget(id)
 	switch {
 	case !quiet:
 		q.watched[id] = true
 	case q.fleetSize > passSize: // an offset per group spreads the work over the interval
-		every := q.paced(replanQuiet)
-		offset := time.Duration(fnv1a(fnvOffset, string(id)) % uint64(every))
-		q.replanAt[id] = now.Add(-offset).Truncate(every).Add(every + offset)
+		every := q.replanEvery()
+		offset := time.Duration(ringPosition(string(id)) % uint64(every))
+		entry.replanAt = now.Add(-offset).Truncate(every).Add(every + offset)
+		q.quiet[id] = entry
 	}
 }
 
 // canSkip reports whether planning can be skipped at now for a group that still needs no
 // action.
 func (q *schedule) canSkip(id forestall.GroupID, now time.Time) bool {
-	wait := q.replanAt[id].Sub(now)
-	return wait > 0 && wait <= q.paced(replanQuiet) // the clock may have been set back
+	wait := q.quiet[id].replanAt.Sub(now)
+	return wait > 0 && wait <= q.replanEvery() // the clock may have been set back
 }
 
 // awaitsAgents reports whether planning a group of a large fleet should wait for its late
@@ -137,6 +196,18 @@ func (l *Loop) awaitsAgents(id forestall.GroupID) bool {
 	return late && l.clock.Sub(since) < awaitLate && !slices.ContainsFunc(l.cfg.State().ResourcesOf(id), unhealthy)
 }
 
+// defers reports whether recording d should wait. While many operations run, most decisions that start
+// none are outdated within seconds, and storing them would slow a recovery. A veto never waits (safety rule 11).
+func (q *schedule) defers(d *forestall.Decision, running int, now time.Time) bool {
+	since := cmp.Or(q.deferredSince[d.Group], now)
+	if d.Operation != "" || d.Vetoed() != nil || running <= passSize || now.Sub(since) >= awaitLate {
+		delete(q.deferredSince, d.Group)
+		return false
+	}
+	q.deferredSince[d.Group] = since
+	return true
+}
+
 func (q *schedule) noteLate(id forestall.GroupID, late bool, now time.Time) {
 	if !late {
 		delete(q.lateSince, id)
@@ -147,7 +218,7 @@ func (q *schedule) noteLate(id forestall.GroupID, late bool, now time.Time) {
 
 func (q *schedule) forget(id forestall.GroupID) {
 	delete(q.watched, id)
-	delete(q.replanAt, id)
+	delete(q.quiet, id)
 }
 
 func sorted(ids []forestall.GroupID) []forestall.GroupID {

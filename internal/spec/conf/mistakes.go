@@ -122,6 +122,12 @@ func suggestSize(n int64) string {
 	return fmt.Sprintf("a size without a unit is in bytes; did you mean %dMiB or %dGiB?", n, n)
 }
 
+// NodeNames returns the nodes that a spec names. If all have joined, LikelyMistakes needs no nodes.
+func NodeNames(s forestall.GroupSpec) (all []forestall.NodeID) {
+	eachNodeList(s, func(_ string, names []forestall.NodeID) { all = append(all, names...) })
+	return all
+}
+
 // checkNodeNames accepts unknown names that resemble nothing, because those nodes may join later.
 func (m *mistakes) checkNodeNames(s forestall.GroupSpec, nodes []forestall.Node) {
 	words := make(map[forestall.NodeID][]string, len(nodes))
@@ -142,6 +148,10 @@ func (m *mistakes) checkNodeNames(s forestall.GroupSpec, nodes []forestall.Node)
 			}
 		}
 	}
+	eachNodeList(s, check)
+}
+
+func eachNodeList(s forestall.GroupSpec, check func(field string, names []forestall.NodeID)) {
 	if s.Listen != nil {
 		check("listen.nodes", s.Listen.Nodes)
 	}

@@ -169,7 +169,7 @@ func Redact[T any](spec T) T { return edit(spec, redactField) }
 // use are redacted.
 func ForProbing(spec forestall.GroupSpec) forestall.GroupSpec {
 	out := edit(spec, func(path string, tag reflect.StructTag, v reflect.Value) {
-		if !UsedByProbes(path) {
+		if mayBeSecret := tag.Get("names") == Program || tag.Get("redact") != ""; mayBeSecret && !UsedByProbes(path) {
 			redactField(path, tag, v)
 		}
 	})

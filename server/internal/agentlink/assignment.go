@@ -36,7 +36,10 @@ func (hub *Hub) Assign(s fsm.State) {
 	changed, all := hub.assigner.Update(s)
 	hub.resumes.add(hub.assigner.Of("").Common)
 	sessions := hub.outdated(changed, all || serversChanged, connected)
-	var enc assignmentEncoder
+	if hub.specs == nil || len(hub.specs) > maxEncodedSpecs {
+		hub.specs = map[specKey][]byte{}
+	}
+	enc := assignmentEncoder{specs: hub.specs}
 	for _, sess := range sessions {
 		if _, err := RegisteredNode(s, sess.node, sess.key); err != nil { // the node was removed or replaced
 			hub.log.Info("disconnecting agent", "node", sess.node, "reason", err.Error())
@@ -110,11 +113,22 @@ func (hub *Hub) outdated(changed []forestall.NodeID, all, connected bool) (sessi
 	return sessions
 }
 
+// specKey identifies the encoding of GroupSpec.For.
+type specKey struct {
+	spec     *forestall.GroupSpec
+	artifact string
+	delay    forestall.Duration
+	own      bool
+}
+
+// maxEncodedSpecs bounds the encodings that are kept between passes. Each takes about 2 kB.
+const maxEncodedSpecs = 1 << 14
+
 // assignmentEncoder converts the node assignments of one reconcile pass to protobuf messages.
 // It encodes the part that all nodes share, and each resource's spec, only once.
 type assignmentEncoder struct {
 	common *forestallpb.Assignment
-	specs  map[forestall.ResourceID][]byte
+	specs  map[specKey][]byte
 	deltas map[*reconcile.CommonAssignment]commonDelta // by the previous common assignment
 }
 
@@ -143,17 +157,20 @@ func emptyAssignment(common *reconcile.CommonAssignment) *forestallpb.Assignment
 
 func (e *assignmentEncoder) addResources(m *forestallpb.Assignment, resources []*reconcile.AssignedResource, node forestall.NodeID) {
 	if e.specs == nil {
-		e.specs = map[forestall.ResourceID][]byte{}
+		e.specs = map[specKey][]byte{}
 	}
 	for _, assigned := range resources {
 		r := assigned.Resource
-		spec := e.specs[r.ID]
-		if r.Node == node {
+		key := specKey{assigned.Spec, r.Artifact, r.Standby.Delay, r.Node == node}
+		spec := e.specs[key]
+		switch {
+		case spec != nil:
+		case key.own:
 			spec = SpecJSON(assigned.Spec.For(r))
-		} else if spec == nil {
+		default:
 			spec = SpecJSON(specref.ForProbing(assigned.Spec.For(r)))
-			e.specs[r.ID] = spec
 		}
+		e.specs[key] = spec
 		m.Resources = append(m.Resources, &forestallpb.AssignedResource{Resource: convert.Resource(r), Spec: spec, Own: r.Node == node, RestartWithoutServers: assigned.RestartWithoutServers})
 	}
 }

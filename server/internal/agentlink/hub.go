@@ -44,6 +44,7 @@ type Hub struct {
 	assigner reconcile.Assigner // used only by Assign
 	resumes  resumePoints       // used only by Assign
 	losses   evidence.Losses    // used only by Assign
+	specs    map[specKey][]byte // used only by Assign
 	// ingesting limits how many routine reports are processed at once. This leaves CPU time
 	// for lease renewals and failovers, and slows agents down through flow control.
 	ingesting chan struct{}
@@ -92,8 +93,8 @@ type session struct {
 	// same report.
 	keys          atomic.Uint64
 	rootWorkloads atomic.Bool
-	// epochsAt and confirming are used only by confirmEpochs, to limit its rate.
-	epochsAt   time.Time
+	// confirming is held by the running confirmEpochs, and guards epochsDue.
+	epochsDue  time.Time
 	confirming atomic.Bool
 }
 

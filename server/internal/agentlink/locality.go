@@ -90,6 +90,9 @@ func (g *groupTraffic) aggregate(now time.Time) {
 // leader without enough data sends empty shares, which makes the routers keep their current
 // ones.
 func (hub *Hub) localityShares(s fsm.State, node forestall.NodeID, routers []forestall.RouterStatus, now time.Time) (out []*forestallpb.NearShares) {
+	if len(routers) == 0 {
+		return nil
+	}
 	here, _ := s.Node(node)
 	hub.mu.Lock()
 	defer hub.mu.Unlock()

@@ -30,6 +30,7 @@ type reportReader struct {
 	receipted uint64 // revision of the last receipt
 	last      lastReport
 	endpoints endpointWatch
+	routes    routeFacts
 }
 
 func (hub *Hub) receive(sess *session, s func() fsm.State, stream forestallpb.AgentLink_ConnectServer) error {
@@ -89,18 +90,19 @@ func (rd *reportReader) read(ctx context.Context, r *forestallpb.Report) error {
 		return err
 	}
 	s := rd.state()
-	ack.Nodes, ack.Scores = uint32(s.NodeCount()), rd.scores(s, u.Routers, now)
+	advised, gated := rd.routes.classify(s, u.Routers)
+	ack.Nodes, ack.Scores = uint32(s.NodeCount()), rd.scores(s, advised, now)
 	if rd.Receipt != nil && rd.receipted != s.Index() {
 		ack.Receipt, rd.receipted = rd.Receipt(sess.node, s), s.Index()
 	}
 	ack.Diversions = rd.diversions(s, u.Routers, now)
 	rd.endpoints.keep(ack.Diversions)
-	ack.Near, ack.FailedEndpoints = rd.localityShares(s, sess.node, u.Routers, now), rd.endpoints.failed(s, u.Routers, now)
+	ack.Near, ack.FailedEndpoints = rd.localityShares(s, sess.node, advised, now), rd.endpoints.failed(s, advised, now)
 	if r.GetForecasts() != nil {
 		ack.ForecastAdjustments = rd.Forecasts.Adjustments(sess.node, sess.termSince, now)
 	}
 	rd.send(sess, &forestallpb.ConnectResponse{Item: &forestallpb.ConnectResponse_Ack{Ack: ack}})
-	rd.confirmEpochs(ctx, sess, s, r.GetSeq(), u.Routers)
+	rd.confirmEpochs(ctx, sess, s.NodeCount(), r.GetSeq(), gated)
 	waiting := rd.last.waiting(s, sess.node, revision, applied, u)
 	if len(waiting) > 0 || !routine {
 		rd.evidence.MarkUrgent(waiting...)

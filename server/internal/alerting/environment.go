@@ -20,6 +20,9 @@ func (in ruleInput) environmentAlerts() (out []forestall.Alert) {
 			waiting[source.Environment] = true
 		}
 	}
+	if len(waiting) == 0 {
+		return nil
+	}
 	for n := range in.state.Nodes() {
 		if in.view.Nodes[n.ID].Connected {
 			delete(waiting, n.Environment)

@@ -15,6 +15,7 @@ import (
 	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/forecasts"
+	"github.com/forestall/forestall/server/internal/groupstatus"
 	"github.com/forestall/forestall/server/reconcile"
 	"github.com/forestall/forestall/server/scheduler"
 )
@@ -22,6 +23,7 @@ import (
 // Planner is the reconcile loop of a leadership.
 type Planner interface {
 	Decision(forestall.GroupID) (forestall.Decision, bool)
+	Unsteady() []forestall.GroupID
 	Commit(context.Context, ...fsm.Command) error
 }
 
@@ -32,11 +34,12 @@ type Config struct {
 	State     func() fsm.State
 	Planner   Planner
 	Evidence  *evidence.Store
+	Status    *groupstatus.Cache
 	Forecasts *forecasts.Monitor
 	Servers   func() ServerHealth
 	// Capacity returns alerts that fire without a delay.
 	Capacity func() []forestall.Alert
-	// Scanned is called with the input of each scan.
+	// Scanned is called with the state and the nodes of each scan.
 	Scanned   func(fsm.State, scheduler.View)
 	Receivers []Receiver
 	Client    *http.Client
@@ -56,6 +59,7 @@ type ServerHealth struct {
 type Monitor struct {
 	cfg          Config
 	notifier     *notifier
+	clear        clearGroups
 	surveyed     surveyResult
 	pendingSince map[string]time.Time // since when each alert's condition has held, by key
 	results      chan scanResult      // the latest result that has not been committed
@@ -98,26 +102,36 @@ func (m *Monitor) watchAlerts(ctx context.Context) {
 	}
 }
 
-// scan evaluates the alert rules and updates the metrics. It passes the result to commitAlerts
-// without waiting for the commit.
-func (m *Monitor) scan(now time.Time) {
-	s := m.cfg.State()
-	v := m.cfg.Evidence.View(s, now)
-	if v.Since.IsZero() { // the first pass has not run yet
+// conditions returns the alerts whose conditions hold, and the number of groups that it had to read.
+func (m *Monitor) conditions(s fsm.State, servers ServerHealth, now time.Time) (_ []forestall.Alert, evaluated int) {
+	v := m.cfg.Evidence.ViewGroups(nil, now)
+	if v.Nodes = m.cfg.Evidence.ViewNodes(now); v.Since.IsZero() { // the first pass has not run yet
 		v.Since = m.cfg.Since
 	}
 	m.cfg.Scanned(s, v)
+	groups := append(m.clear.due(s, m.cfg.Evidence, v.Since, now), m.cfg.Planner.Unsteady()...)
+	slices.Sort(groups)
+	groups = slices.Compact(groups)
+	m.cfg.Evidence.Extend(v, groups, now)
 	var decisions []forestall.Decision
-	for g := range s.Groups() {
+	for g := range s.GroupsIn(groups) {
 		if d, ok := m.cfg.Planner.Decision(g.Spec.ID); ok {
 			decisions = append(decisions, d)
 		}
 	}
-	servers := m.cfg.Servers()
 	current := ruleInput{
-		state: s, view: v, decisions: decisions, routes: m.cfg.Evidence.RouteFaults(now), clocks: servers.Clocks, leader: servers.Leader,
+		state: s, groups: groups, view: v, decisions: decisions, routes: m.cfg.Evidence.RouteFaults(now), clocks: servers.Clocks, leader: servers.Leader,
 		quorumAtRisk: servers.QuorumAtRisk, host: m.cfg.Evidence.Host, flush: m.cfg.Evidence.Flush, confirmed: m.cfg.Evidence.Confirmed, held: m.pendingSince, now: now,
 	}.alerts()
+	m.clear.note(current)
+	return current, len(groups)
+}
+
+// scan evaluates the alert rules and updates the metrics. It passes the result to commitAlerts
+// without waiting for the commit.
+func (m *Monitor) scan(now time.Time) {
+	s, servers := m.cfg.State(), m.cfg.Servers()
+	current, _ := m.conditions(s, servers, now)
 	if time.Since(m.cfg.Since) < resolveDelay {
 		m.pendingSince = continueFiring(m.pendingSince, s.Alerts())
 	}

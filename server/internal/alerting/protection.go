@@ -7,10 +7,8 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
-	"github.com/forestall/forestall/internal/spec/specdiff"
 	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
-	"github.com/forestall/forestall/server/scheduler"
 )
 
 // Alerts about risks to groups that are still serving.
@@ -69,7 +67,7 @@ type surveyor struct {
 // alerts.
 func (s *surveyor) pass(now time.Time) (alerts []forestall.Alert) {
 	state := s.cfg.State()
-	survey := scheduler.NewSurvey(state, s.cfg.Evidence.View(state, now), now)
+	survey := s.cfg.Status.Survey(state, s.cfg.Evidence, now)
 	counts := map[string]int{}
 	add := func(name string, group forestall.GroupID, format string, args ...any) {
 		switch counts[name]++; {
@@ -88,8 +86,8 @@ func (s *surveyor) pass(now time.Time) (alerts []forestall.Alert) {
 	previous := s.exposedSince
 	s.exposedSince = map[forestall.GroupID]time.Time{}
 	for g := range state.Groups() {
-		id, p := g.Spec.ID, survey.HostProtection(g)
-		since := previous[id]
+		id, status := g.Spec.ID, survey.Of(g)
+		p, since := status.Protection, previous[id]
 		delete(previous, id)
 		switch {
 		case p.State != forestall.Unprotected, p.Guard == "hold", g.Spec.Policy.Autonomy == forestall.Observe:
@@ -103,16 +101,15 @@ func (s *surveyor) pass(now time.Time) (alerts []forestall.Alert) {
 		if why := survey.DrillProblem(g); why != "" {
 			add(predictionBlocked, id, "predictive moves of %s are blocked: %s; to unblock, pass a drill: forestall group drill %[1]s", id, why)
 		}
-		pending, rejected := s.configuration(state, g)
-		if rejected != "" {
-			add(configRejected, id, "the spec of %s is not in effect: %s", id, rejected)
+		if status.Rejected != "" {
+			add(configRejected, id, "the spec of %s is not in effect: %s", id, status.Rejected)
 		}
 		backup := s.backupState(state, g)
 		for _, a := range backupAlerts(state, g, backup, now) {
 			add(a.Name, id, "%s", a.Summary)
 		}
 		s.cfg.Metrics.survey.backups.set(id, backup, now)
-		s.cfg.Metrics.survey.set(id, p.State == forestall.Protected, pending)
+		s.cfg.Metrics.survey.set(id, p.State == forestall.Protected, status.Pending)
 	}
 	for id := range previous {
 		s.cfg.Metrics.survey.protected.DeleteLabelValues(string(id))
@@ -120,23 +117,6 @@ func (s *surveyor) pass(now time.Time) (alerts []forestall.Alert) {
 		s.cfg.Metrics.survey.backups.set(id, nil, now)
 	}
 	return append(alerts, s.fenceAlerts(state, now)...)
-}
-
-// configuration counts the resources of g on which the spec is not in effect, and returns
-// one of their reload errors.
-func (s *surveyor) configuration(state fsm.State, g forestall.Group) (pending int, rejected string) {
-	members := state.ResourcesOf(g.Spec.ID)
-	for _, r := range members {
-		seen, _ := s.cfg.Evidence.Observed(r.ID)
-		status, config := specdiff.StatusIn(g, members, r, seen)
-		if specdiff.Worse(status, specdiff.Applied) != specdiff.Applied {
-			pending++
-		}
-		if status == specdiff.Failed {
-			rejected = fmt.Sprintf("%s rejected it: %s", r.ID, config.Error)
-		}
-	}
-	return pending, rejected
 }
 
 // fenceAlerts returns an alert for each node with a fence device or watchdog that failed its last use.

@@ -29,6 +29,7 @@ const resolveDelay = silentAfter + evidence.TTL
 // ruleInput is the input of the alert rules.
 type ruleInput struct {
 	state        fsm.State
+	groups       []forestall.GroupID // those to evaluate; nil means all
 	view         scheduler.View
 	decisions    []forestall.Decision // the newest decision of each group
 	routes       []forestall.RouteFault
@@ -86,7 +87,10 @@ func (in ruleInput) alerts() []forestall.Alert {
 		}
 		add("StateRecovered", critical, forestall.Alert{}, "%s: automation is suspended for %d groups, including %s; %s", g.Recovery.Cause, len(groups), groups[0], next)
 	}
-	for g := range in.state.Groups() {
+	if in.groups == nil {
+		in.groups = in.state.GroupIDs()
+	}
+	for g := range in.state.GroupsIn(in.groups) {
 		about := forestall.Alert{Group: g.Spec.ID}
 		out = append(out, in.healthAlerts(g)...)
 		if floor := in.missingStandbys(g); floor > 0 {

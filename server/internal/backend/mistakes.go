@@ -15,7 +15,8 @@ import (
 // an error if strict is set. It runs outside the state machine, so that stored specs still replay.
 func (b *Backend) checkLikelyMistakes(s fsm.State, spec forestall.GroupSpec, strict bool) (warnings []string, _ error) {
 	var nodes []forestall.Node
-	if !b.cfg.CrossSite.Spans(spec) { // s lacks the nodes of other datacenters
+	unknown := func(id forestall.NodeID) bool { _, joined := s.Node(id); return !joined }
+	if slices.ContainsFunc(conf.NodeNames(spec), unknown) && !b.cfg.CrossSite.Spans(spec) { // s lacks the nodes of other datacenters
 		nodes = slices.Collect(s.Nodes())
 	}
 	found := conf.LikelyMistakes(spec, nodes)

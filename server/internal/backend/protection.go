@@ -29,3 +29,12 @@ func (b *Backend) Protection() func(forestall.Group) forestall.Protection {
 		return p
 	}
 }
+
+// GroupStates implements rpc.StateReporter.
+func (b *Backend) GroupStates() func(forestall.Group) (protection, config string) {
+	survey := b.replica.Status.Survey(b.raft.State(), b.evidence, time.Now().UTC())
+	return func(g forestall.Group) (string, string) {
+		status := survey.Of(g)
+		return string(status.Protection.State), string(status.Config)
+	}
+}

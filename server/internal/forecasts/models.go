@@ -72,9 +72,9 @@ func (s *Store) Adjustments(node forestall.NodeID, since, now time.Time) *forest
 	s.mu.Lock()
 	used := s.reports[node].results
 	s.mu.Unlock()
-	all, models := &forestallpb.ForecastAdjustments{}, s.fleetModels(now)
+	all := &forestallpb.ForecastAdjustments{}
 	for key := range used {
-		if m := models[key]; m.Better {
+		if m := s.fleetModels(now)[key]; m.Better {
 			all.Adjustments = append(all.Adjustments, forecastwire.Adjustment(key, m.Adjustment))
 		}
 	}

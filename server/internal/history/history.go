@@ -70,13 +70,10 @@ type Store struct {
 }
 
 // entry returns the series for m. It creates one only while the store has fewer than
-// limit series; a Failure Score may use the whole store.
+// limit series.
 func (s *Store) entry(m Meta, limit int) *entry {
 	key := m.key()
 	e := s.series[key]
-	if m.Signal == Score {
-		limit = maxSeries
-	}
 	used := len(s.series) - s.ofNodes
 	if m.Group == "" {
 		used, limit = s.ofNodes, maxNodeSeries
@@ -102,12 +99,17 @@ func (s *Store) entry(m Meta, limit int) *entry {
 	return e
 }
 
-// Record adds a value. In a large cluster, the store stops accepting new series for
-// metrics that do not contribute to a score long before it is full.
-func (s *Store) Record(m Meta, now time.Time, value float64, contributes bool) {
+// Record adds a value. In a large cluster, the store stops accepting new series that show no risk
+// long before it is full. A Failure Score that shows one may use the whole store.
+func (s *Store) Record(m Meta, now time.Time, value float64, showsRisk bool) {
 	limit := maxSeries / 4
-	if contributes {
+	switch {
+	case m.Signal == Score && showsRisk:
+		limit = maxSeries
+	case showsRisk:
 		limit = maxSeries * 3 / 4
+	case m.Signal == Score:
+		limit = maxSeries * 5 / 8
 	}
 	s.record(m, now, value, limit)
 }

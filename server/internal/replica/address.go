@@ -15,7 +15,7 @@ import (
 // trackAddresses records the new addresses of resources whose node has moved, until ctx ends.
 // This concerns workloads that Forestall did not restart, such as a systemd unit after a boot.
 func (rep *Replica) trackAddresses(ctx context.Context) {
-	for backoff.Sleep(ctx, time.Second) {
+	for backoff.Sleep(ctx, rep.paced(time.Second)) {
 		state := rep.Raft.State()
 		if !state.Has(fsm.AddressChanges) {
 			continue

@@ -22,6 +22,12 @@ const copyHistoryEvery = 5 * time.Second
 // recordUsageEvery is shorter than the interval at which agents report their usage.
 const recordUsageEvery = 10 * time.Second
 
+// paced returns the interval of a scan of all resources: every for each 2,000 of them, so that its
+// share of the CPU does not grow with the fleet.
+func (rep *Replica) paced(every time.Duration) time.Duration {
+	return every * time.Duration(1+rep.Raft.State().FleetSize()/2000)
+}
+
 // recordHistory samples the scores and their metrics until ctx ends. It runs on the
 // leader, outside the reconcile loop.
 func (rep *Replica) recordHistory(ctx context.Context) {
@@ -40,7 +46,7 @@ func (rep *Replica) recordHistory(ctx context.Context) {
 				continue
 			}
 			m := history.Meta{Group: string(r.Group), Resource: string(r.ID), Signal: history.Score, Unit: "percent"}
-			rep.History.Record(m, now, score.Percent, true)
+			rep.History.Record(m, now, score.Percent, score.Percent >= 1)
 			if score.Percent < 1 && !rep.History.Wants(m.Resource) {
 				continue
 			}
@@ -83,7 +89,7 @@ func (rep *Replica) recordUsage(now time.Time) {
 // becomes the leader before it has any copy takes one from a follower.
 func (rep *Replica) ReplicateHistory(ctx context.Context) {
 	var copied time.Time // the local history is complete up to here
-	for backoff.Sleep(ctx, copyHistoryEvery) {
+	for backoff.Sleep(ctx, rep.paced(copyHistoryEvery)) {
 		now := time.Now()
 		rep.History.Prune(now)
 		if state := rep.Raft.State(); rep.Raft.Stats().AppliedIndex > 0 {

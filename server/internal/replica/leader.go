@@ -9,8 +9,10 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/time/rate"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/internal/provider"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/alerting"
@@ -103,7 +105,7 @@ func (rep *Replica) leadOnce(ctx context.Context, term uint64, d Duties, kept *t
 	})
 	hosts := rep.newCapacityController(d, passes.Commit)
 	alerts := alerting.NewMonitor(alerting.Config{
-		Cluster: d.Cluster, Since: since, State: rep.Raft.State, Planner: passes, Evidence: rep.Evidence,
+		Cluster: d.Cluster, Since: since, State: rep.Raft.State, Planner: passes, Evidence: rep.Evidence, Status: &rep.Status,
 		Forecasts: &forecasts.Monitor{Store: &rep.Agents.Forecasts, Gauges: rep.metrics.forecasts, Fleet: rep.Fleet},
 		Servers: func() alerting.ServerHealth {
 			health := alerting.ServerHealth{
@@ -135,10 +137,19 @@ func (rep *Replica) leadOnce(ctx context.Context, term uint64, d Duties, kept *t
 	return g.Wait()
 }
 
+// A pass that plans must list the nodes. In a cluster of more than batchAbove nodes, a sustained
+// stream of changes is therefore batched. The passes that repair one fault fit in the burst.
+const (
+	batchAbove   = 100
+	batchPerNode = 20 * time.Microsecond
+	wakeBurst    = 32
+)
+
 // reconcileLoop runs reconcile passes. Hard faults and finished tasks wake it between ticks.
 func (rep *Replica) reconcileLoop(ctx context.Context, passes *reconcile.Loop, lift uint64) error {
 	tick := time.NewTicker(reconcile.TickEvery)
 	defer tick.Stop()
+	wakes := rate.NewLimiter(1, wakeBurst)
 	for began := time.Now(); ctx.Err() == nil; {
 		if rep.Raft.State().Cluster().Lift != lift {
 			return errRestored
@@ -158,6 +169,10 @@ func (rep *Replica) reconcileLoop(ctx context.Context, passes *reconcile.Loop, l
 		case <-tick.C:
 			passes.Tick()
 		case <-rep.Raft.Woken():
+			if nodes := rep.Raft.State().NodeCount(); nodes > batchAbove {
+				wakes.SetLimit(rate.Every(time.Duration(nodes) * batchPerNode))
+				backoff.Sleep(ctx, wakes.Reserve().Delay())
+			}
 		}
 	}
 	return nil

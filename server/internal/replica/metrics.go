@@ -1,6 +1,8 @@
 package replica
 
 import (
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -21,11 +23,13 @@ type metrics struct {
 	operations   *prometheus.CounterVec
 	leadTime     prometheus.Histogram
 	passDuration prometheus.Histogram
-	counted      map[[2]string]int // current values of the resources gauge
+	counted      map[forestall.GroupID][]forestall.State // series of the resources gauge
+	mark         fsm.Mark                                // of that gauge's state
 }
 
 func newMetrics(r prometheus.Registerer) *metrics {
 	m := &metrics{
+		counted:      map[forestall.GroupID][]forestall.State{},
 		forecasts:    forecasts.NewGauges(r),
 		resources:    prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "forestall_resources", Help: "Number of resources, by group and state."}, []string{"group", "state"}),
 		running:      prometheus.NewGauge(prometheus.GaugeOpts{Name: "forestall_operations_running", Help: "Number of unfinished operations."}),
@@ -41,21 +45,14 @@ func newMetrics(r prometheus.Registerer) *metrics {
 
 // setGauges updates the gauges from the current state.
 func (m *metrics) setGauges(s fsm.State, v scheduler.View) {
-	counts := make(map[[2]string]int, len(m.counted))
-	for r := range s.Resources() {
-		counts[[2]string{string(r.Group), string(r.State())}]++
+	changes, known := s.ChangedSince(m.mark)
+	if m.mark = s.Mark(); !known {
+		changes.Groups = slices.AppendSeq(s.GroupIDs(), maps.Keys(m.counted))
 	}
-	for labels, n := range counts { // a reset would let a scrape see only some of the series
-		if n != m.counted[labels] {
-			m.resources.WithLabelValues(labels[:]...).Set(float64(n))
-		}
-		delete(m.counted, labels)
+	for _, id := range changes.Groups {
+		m.countResources(s, id)
 	}
-	for labels := range m.counted {
-		m.resources.DeleteLabelValues(labels[:]...)
-	}
-	m.counted = counts
-	m.running.Set(float64(len(s.RunningOperations())))
+	m.running.Set(float64(s.RunningCount()))
 	n := 0
 	for _, seen := range v.Nodes {
 		if seen.Connected {
@@ -65,9 +62,28 @@ func (m *metrics) setGauges(s fsm.State, v scheduler.View) {
 	m.connected.Set(float64(n))
 }
 
+func (m *metrics) countResources(s fsm.State, id forestall.GroupID) {
+	counts := map[forestall.State]int{}
+	for _, r := range s.ResourcesOf(id) {
+		counts[r.State()]++
+	}
+	for state, n := range counts { // a reset would let a scrape see only some of the series
+		m.resources.WithLabelValues(string(id), string(state)).Set(float64(n))
+	}
+	for _, state := range m.counted[id] {
+		if counts[state] == 0 {
+			m.resources.DeleteLabelValues(string(id), string(state))
+		}
+	}
+	if m.counted[id] = slices.Collect(maps.Keys(counts)); len(counts) == 0 {
+		delete(m.counted, id)
+	}
+}
+
 // clear resets the gauges when a leadership ends, because a follower has no observations.
 func (m *metrics) clear() {
-	m.counted = nil
+	clear(m.counted)
+	m.mark = fsm.Mark{}
 	m.resources.Reset()
 	m.forecasts.Clear()
 	m.running.Set(0)

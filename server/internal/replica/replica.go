@@ -15,6 +15,7 @@ import (
 	"github.com/forestall/forestall/server/internal/alerting"
 	"github.com/forestall/forestall/server/internal/events"
 	"github.com/forestall/forestall/server/internal/forecasts"
+	"github.com/forestall/forestall/server/internal/groupstatus"
 	"github.com/forestall/forestall/server/internal/history"
 	"github.com/forestall/forestall/server/internal/inbox"
 	"github.com/forestall/forestall/server/internal/ownership"
@@ -52,6 +53,7 @@ type Replica struct {
 	Owners       ownership.Owners
 	Leases       renewal.Service
 	History      history.Store
+	Status       groupstatus.Cache
 	Inbox        inbox.Inbox
 
 	metrics *metrics

@@ -14,13 +14,13 @@ import (
 )
 
 const (
-	checkEvery  = 30 * time.Second
+	checkEvery  = 30 * time.Second // for each 1,000 groups
 	retryEvery  = 10 * time.Second // while a check has a blocker, or clients cannot use the guest
 	checkWithin = 20 * time.Second
 	// perNode limits the checks that run on one node at a time.
 	perNode = 8
-	// A round of the fleet takes at most roundTicks seconds, with at least minPerTick groups in each.
-	roundTicks, minPerTick = 5, 100
+	// perTick is the number of unchanged groups that are visited each second.
+	perTick = 200
 )
 
 // failedEarlier is the blocker of a failed check whose findings this leader has not received.
@@ -99,7 +99,7 @@ func (m *Monitor) Voters() []scheduler.Voter { return m.cfg.Voters() }
 func (m *Monitor) Run(ctx context.Context) {
 	defer m.running.Wait()
 	var round []forestall.GroupID
-	perTick := 0
+	var mark fsm.Mark
 	for ticks := time.Tick(time.Second); ; {
 		select {
 		case <-ctx.Done():
@@ -109,12 +109,13 @@ func (m *Monitor) Run(ctx context.Context) {
 		s, now := m.cfg.State(), time.Now()
 		if len(round) == 0 {
 			round = s.GroupIDs()
-			perTick = max(minPerTick, len(round)/roundTicks+1)
 			m.forgetRemoved(s)
 		}
 		n := min(perTick, len(round))
 		survey := scheduler.NewSurvey(s, scheduler.View{Nodes: m.cfg.Evidence.ViewNodes(now), Prerequisites: m}, now)
-		for g := range s.GroupsIn(round[:n]) {
+		changes, _ := s.ChangedSince(mark) // the round covers unknown changes
+		mark = s.Mark()
+		for g := range s.GroupsIn(append(changes.Groups, round[:n]...)) {
 			// The destination of a moving VM would report its own copy as a conflict.
 			if op, _ := s.Operation(g.Operation); !op.Relocates() || op.State == forestall.AwaitingApproval {
 				m.update(ctx, s, g, survey.TakeoverTargets(g), now)
@@ -163,6 +164,7 @@ func (m *Monitor) update(ctx context.Context, s fsm.State, g forestall.Group, ta
 			slots = make(chan struct{}, perNode)
 			m.slots[target.Node] = slots
 		}
+		s, g := s, g // only these copies escape to the heap
 		m.running.Go(func() {
 			slots <- struct{}{}
 			f, err := m.cfg.Call.check(ctx, s, g, target, current.guest, checkWithin)
@@ -177,7 +179,7 @@ func (m *Monitor) record(e *entry, f forestall.TakeoverFindings, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	now := time.Now()
-	e.running, e.due = false, now.Add(checkEvery)
+	e.running, e.due = false, now.Add(checkEvery*time.Duration(1+len(m.groups)/1000))
 	e.trackPaths(f.Paths, now)
 	switch {
 	case errors.Is(err, errors.ErrUnsupported):

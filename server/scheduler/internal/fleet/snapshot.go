@@ -193,8 +193,23 @@ func (c *Totals) Account(d forestall.Decision) {
 		c.budgets.Fleet++
 		c.inEnv[d.Environment]++
 		c.onNode[d.Node]++
-		delete(c.environments, d.Environment)
+		c.takeSlot(d)
 	}
+}
+
+// takeSlot adds the new resource of d to the cached environment, which is cheaper than listing its
+// nodes again. Earlier snapshots keep their list.
+func (c *Totals) takeSlot(d forestall.Decision) {
+	p := c.environments[d.Environment]
+	at, found := p.NodeIndex(d.Node)
+	if !found {
+		delete(c.environments, d.Environment)
+		return
+	}
+	p.Used, p.Nodes = p.Used+1, slices.Clone(p.Nodes)
+	n := &p.Nodes[at]
+	n.Used, n.Provisions, n.MemoryFree = n.Used+1, c.provisions[d.Node], c.memoryFree(d.Node, c.View.Nodes[d.Node])
+	c.environments[d.Environment] = p
 }
 
 // NewSnapshot returns the input of Decide for group g.

@@ -14,7 +14,7 @@ import (
 
 // ByPriority returns the existing groups among ids, highest priority first.
 func (c *Totals) ByPriority(ids []forestall.GroupID) []forestall.Group {
-	groups := slices.Collect(c.State.GroupsIn(ids))
+	groups := slices.AppendSeq(make([]forestall.Group, 0, len(ids)), c.State.GroupsIn(ids))
 	priority := c.State.Priorities(c.Units)
 	if slices.ContainsFunc(groups, func(g forestall.Group) bool { return priority(g) != 0 }) {
 		slices.SortStableFunc(groups, func(a, b forestall.Group) int { return cmp.Compare(priority(b), priority(a)) })

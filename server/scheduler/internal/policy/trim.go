@@ -1,10 +1,10 @@
 package policy
 
 import (
-	"bytes"
 	"encoding/json"
 	"reflect"
 	"slices"
+	"strings"
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/server/scheduler/internal/placement"
@@ -27,8 +27,10 @@ func (d Draft) trimmed() situation.Snapshot {
 		return d.in
 	}
 	named := map[forestall.NodeID]bool{d.Node: true, d.BaselineNode: true, d.avoided: true}
-	for word := range bytes.SplitSeq(text, []byte{'"'}) { // members, probing nodes, pauses, maintenance and the spec
-		named[forestall.NodeID(word)] = true
+	for word, rest, _ := strings.Cut(string(text), `"`); rest != ""; word, rest, _ = strings.Cut(rest, `"`) {
+		if !strings.HasPrefix(rest, ":") && !strings.ContainsAny(word, ",:{ ") { // members, probing nodes, pauses, maintenance and the spec
+			named[forestall.NodeID(word)] = true
+		}
 	}
 	for _, p := range d.in.Places {
 		if len(p.Nodes) > placement.MaxStoredNodes && p.Omitted.Nodes == 0 {
@@ -45,9 +47,9 @@ func (d Draft) trimmed() situation.Snapshot {
 func only(p situation.EnvironmentInfo, keep map[forestall.NodeID]bool) situation.EnvironmentInfo {
 	all := p.Nodes
 	p.Nodes = nil
-	for _, n := range all {
-		if keep[n.ID] {
-			p.Nodes = append(p.Nodes, n)
+	for i := range all {
+		if n := &all[i]; keep[n.ID] {
+			p.Nodes = append(p.Nodes, *n)
 		} else {
 			p.Omitted.Nodes++
 			p.Omitted.Slots += n.Slots

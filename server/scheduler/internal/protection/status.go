@@ -39,10 +39,10 @@ func NewSurvey(s fsm.State, v situation.View, now time.Time) Survey {
 // group that is stopped or being deleted.
 func (s Survey) Protection(g forestall.Group) forestall.Protection {
 	in := s.snapshot(g)
-	p := s.protectionFrom(hostOf, g, in)
+	p, _ := s.protectionFrom(hostOf, g, in)
 	e := p
 	if p.State != forestall.Unprotected {
-		e = s.protectionFrom(environmentOf, g, in)
+		e, _ = s.protectionFrom(environmentOf, g, in)
 	}
 	p.Environment = forestall.ProtectionLevel{State: e.State, Guard: e.Guard, Reason: e.Reason, Remedy: e.Remedy, CheckedAt: e.CheckedAt}
 	return p
@@ -50,7 +50,27 @@ func (s Survey) Protection(g forestall.Group) forestall.Protection {
 
 // HostProtection is like Protection without the environment level, at half the cost.
 func (s Survey) HostProtection(g forestall.Group) forestall.Protection {
+	p, _ := s.OwnProtection(g)
+	return p
+}
+
+// OwnProtection is like HostProtection. selfContained is true if the group's own members protect it.
+// Of other nodes and groups, the result then depends only on Routed.
+func (s Survey) OwnProtection(g forestall.Group) (_ forestall.Protection, selfContained bool) {
 	return s.protectionFrom(hostOf, g, s.snapshot(g))
+}
+
+// Routed reports whether a router would serve a group after the loss of any active member's host.
+func (s Survey) Routed(spec *forestall.GroupSpec, members []forestall.Resource) bool {
+	for i := range members {
+		if !members[i].IsActive() {
+			continue
+		}
+		if _, missing := s.withoutRouter(spec, loss{node: members[i].Node}); missing {
+			return false
+		}
+	}
+	return true
 }
 
 // snapshot returns the input for evaluating a loss of g, which ignores its dependent groups.
@@ -60,28 +80,62 @@ func (s Survey) snapshot(g forestall.Group) situation.Snapshot {
 	return in
 }
 
-func (s Survey) protectionFrom(lossOf func(*situation.Member) loss, g forestall.Group, in situation.Snapshot) forestall.Protection {
+func (s Survey) protectionFrom(lossOf func(*situation.Member) loss, g forestall.Group, in situation.Snapshot) (_ forestall.Protection, selfContained bool) {
 	if g.Deleting || g.Spec.Stopped() {
-		return forestall.Protection{}
+		return forestall.Protection{}, false
 	}
 	if l := g.Spec.Listen; l != nil && len(l.Nodes) > 0 { // a misspelled node is reported by the first apply
 		if p, missing := s.withoutRouter(&g.Spec, loss{}); missing {
-			return p
+			return p, false
 		}
 	}
-	p := s.verify(&in, planLoss(in, lossOf))
+	o, selfContained := planOwnLoss(&in, lossOf)
+	p := s.verify(&in, o)
 	if outdated, unreported := unreportedVM(&in); unreported && p.State != forestall.Unprotected {
-		return outdated
+		return outdated, false
 	}
 	for i := 0; p.State != forestall.Unprotected && i < len(in.Members); i++ {
 		if m := &in.Members[i]; m.IsActive() {
 			if without, missing := s.withoutRouter(&g.Spec, lossOf(m)); missing {
 				without.CheckedAt, without.Warning = p.CheckedAt, p.Warning
-				return without
+				return without, false
 			}
 		}
 	}
-	return p
+	return p, selfContained && p.State != forestall.Unprotected && g.Operation == ""
+}
+
+// planOwnLoss is like planLoss, and reports whether the group's own members would take over. It
+// first tries that without the other nodes, which would have to be copied.
+func planOwnLoss(in *situation.Snapshot, lossOf func(*situation.Member) loss) (_ outcome, selfContained bool) {
+	countsHosts := func(e situation.EnvironmentInfo) bool { return e.Failover == forestall.Approve }
+	if len(in.Members) > 1 && in.Federation == nil && in.Sizing == nil && in.Spec.Libvirt == nil && !slices.ContainsFunc(in.Places, countsHosts) {
+		if o := planLoss(withMemberNodes(*in), lossOf); o.State != forestall.Unprotected && !o.placed {
+			return o, true
+		}
+	}
+	return planLoss(*in, lossOf), false
+}
+
+// withMemberNodes returns in with only the nodes of its members.
+func withMemberNodes(in situation.Snapshot) situation.Snapshot {
+	in.Places = slices.Clone(in.Places)
+	for i := range in.Places {
+		p := &in.Places[i]
+		var kept []int
+		for j := range in.Members {
+			if at, found := p.NodeIndex(in.Members[j].Node); found {
+				kept = append(kept, at)
+			}
+		}
+		slices.Sort(kept)
+		all := p.Nodes
+		p.Nodes = nil
+		for _, at := range slices.Compact(kept) {
+			p.Nodes = append(p.Nodes, all[at])
+		}
+	}
+	return in
 }
 
 // drillGrace is how long a new standby may wait for its first drill.

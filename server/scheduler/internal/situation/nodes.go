@@ -3,6 +3,7 @@ package situation
 import (
 	"cmp"
 	"slices"
+	"sort"
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/server/internal/facts"
@@ -91,7 +92,7 @@ func (k *Group) Environment(id forestall.EnvironmentID) *EnvironmentInfo {
 
 func (k *Group) Node(m *Member) NodeInfo {
 	if p := k.Environment(m.Environment); p != nil {
-		if i, found := slices.BinarySearchFunc(p.Nodes, m.Node, func(n NodeInfo, id forestall.NodeID) int { return cmp.Compare(n.ID, id) }); found {
+		if i, found := p.NodeIndex(m.Node); found {
 			return p.Nodes[i]
 		}
 		if i := slices.IndexFunc(p.Nodes, func(n NodeInfo) bool { return n.ID == m.Node }); i >= 0 { // a caller of Decide need not sort the nodes
@@ -114,4 +115,9 @@ func (k *Group) ConflictsOn(node forestall.NodeID) (n int) {
 		}
 	}
 	return n
+}
+
+// NodeIndex returns the position of a node in Nodes, which must be sorted by ID.
+func (e *EnvironmentInfo) NodeIndex(id forestall.NodeID) (_ int, found bool) {
+	return sort.Find(len(e.Nodes), func(i int) int { return cmp.Compare(id, e.Nodes[i].ID) })
 }

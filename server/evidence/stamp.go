@@ -1,0 +1,78 @@
+package evidence
+
+import (
+	"reflect"
+	"time"
+
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/server/scheduler"
+)
+
+// Stamp identifies what the views of a group show, apart from the time of the latest reports. While
+// it stays the same, so does every conclusion that rests only on those views. It is 0 while the
+// passage of time alone can change a conclusion, as when a probe fails or a report is late.
+type Stamp uint64
+
+// stampedView is the part of a resource's view that a Stamp stands for.
+type stampedView struct {
+	seen     scheduler.Observation
+	config   *forestall.ConfigState
+	permille int
+	cause    forestall.CauseClass
+	flush    Flush
+	epoch    uint64
+}
+
+// restamp records the latest view of r. It reports whether that differs from the previous one, and
+// whether conclusions from it are independent of the time.
+func (s *Store) restamp(g *group, r *resource, seen *scheduler.Observation, now time.Time) (changed, timeless bool) {
+	score, flush := &r.report.Score, g.progress[r.observed.Resource].Flush
+	// An age counts only while it is far from any timeout.
+	uncritical := func(t time.Time) bool { return now.Sub(t) <= TTL-time.Second || now.Sub(t) > dropAfter }
+	timeless = len(seen.FailingFrom) == 0 && seen.Running != "unknown" && !s.node(r.owner).notReporting(now) &&
+		now.Sub(r.elevatedAt) > dropAfter && (seen.Ready || now.Sub(seen.ReadyAt) > dropAfter) && uncritical(score.At) && uncritical(flush.At)
+	next := &s.scratch
+	*next = stampedView{*seen, r.observed.Config, permille(score.Percent), score.Cause, flush, r.observed.Epoch}
+	next.seen.At, next.seen.ReadyAt, next.flush.At, next.seen.Probed, next.seen.Passed = time.Time{}, time.Time{}, time.Time{}, 0, 0
+	if seen.Ready { // it includes the latency of the check
+		next.seen.Why = ""
+	}
+	if changed = !reflect.DeepEqual(next, &r.stamped); changed {
+		r.stamped = *next
+	}
+	return changed, timeless
+}
+
+// Stamp returns the stamp of a group's latest view. It takes a new view if that one is older than
+// the interval at which a quiet group is scored.
+func (s *Store) Stamp(id forestall.GroupID, now time.Time) Stamp {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	g := s.groups[id]
+	if g == nil {
+		return 0
+	}
+	if now.Sub(g.viewedAt).Abs() > reportTimeout {
+		s.viewGroup(&scheduler.View{}, id, now)
+	}
+	return g.stamp
+}
+
+// Confirm is a cheap TickGroups and ViewGroups for a group whose state has not changed since its last
+// tick. If its scores still follow from its evidence, it renews them, adds the observations to
+// seen unless that is nil, and returns the stamp. Otherwise it returns 0.
+func (s *Store) Confirm(id forestall.GroupID, seen map[forestall.ResourceID]scheduler.Observation, now time.Time) Stamp {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	g := s.groups[id]
+	if g == nil {
+		return 0
+	}
+	for _, member := range g.members {
+		if r := s.resources[member]; r == nil || s.episodes[member] != nil || !r.renewScore(&s.models, now) {
+			return 0
+		}
+	}
+	s.viewGroup(&scheduler.View{Seen: seen}, id, now)
+	return g.stamp
+}
