@@ -6,13 +6,13 @@ import (
 	"net/netip"
 	"net/url"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/forestall/forestall/agent/internal/conns"
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/lazyregexp"
 )
 
 // HAProxy configures publishing routes through HAProxy's runtime API.
@@ -133,7 +133,7 @@ func checkDrift(onDrift, field string, fault reportFunc) {
 }
 
 // haproxyName matches the valid names of HAProxy backends and servers.
-var haproxyName = regexp.MustCompile(`^[A-Za-z0-9_.:-]+$`)
+var haproxyName = lazyregexp.New(`^[A-Za-z0-9_.:-]+$`)
 
 func (h HAProxy) check(fault reportFunc) {
 	if h.Socket == "" && len(h.Backends) == 0 {

@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"fmt"
 	"path/filepath"
-	"regexp"
 	"slices"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/lazyregexp"
 )
 
 // Sentinel configures the agent's responses to Redis Sentinel's discovery commands.
@@ -41,7 +41,7 @@ type SentinelMaster struct {
 func (m SentinelMaster) MasterName() string { return cmp.Or(m.Name, string(m.Group)) }
 
 // sentinelName excludes spaces, which separate the fields of a notification.
-var sentinelName = regexp.MustCompile(`^[!-~]{0,256}$`)
+var sentinelName = lazyregexp.New(`^[!-~]{0,256}$`)
 
 func (s Sentinel) check(fault reportFunc) {
 	if s.Listen+s.PasswordFile+s.CertFile+s.KeyFile == "" && len(s.Masters)+len(s.Peers) == 0 {

@@ -2,11 +2,12 @@ package collect
 
 import (
 	"cmp"
-	"regexp"
 	"slices"
 	"strings"
 
 	dto "github.com/prometheus/client_model/go"
+
+	"github.com/forestall/forestall/internal/lazyregexp"
 )
 
 // The JVM heap metrics of Micrometer and of Prometheus's client_java, which renamed them in
@@ -19,7 +20,7 @@ var (
 const heapPools, heapArea = `{pool=~".*(Eden|Survivor|Young|Old|Tenured).*|ZHeap|Shenandoah"}`, `{area="heap"}`
 
 // heapMetric matches the selectors in metrics.limits that measure a heap including its garbage.
-var heapMetric = regexp.MustCompile(`^(\w+_)?heap_\w*(used|alloc|inuse)|^jvm_memory_\w*used\w*\{.*("heap"|Old|Tenured)`)
+var heapMetric = lazyregexp.New(`^(\w+_)?heap_\w*(used|alloc|inuse)|^jvm_memory_\w*used\w*\{.*("heap"|Old|Tenured)`)
 
 // isHeapMetric reports whether a selector measures a garbage-collected heap.
 func isHeapMetric(selector string) bool {

@@ -2,20 +2,21 @@ package collect
 
 import (
 	"os"
-	"regexp"
 	"strconv"
 	"strings"
+
+	"github.com/forestall/forestall/internal/lazyregexp"
 )
 
 var (
-	metaspaceFlag = regexp.MustCompile(`-XX:MaxMetaspaceSize=(\d+)([kKmMgG]?)`)
-	maxHeapFlag   = regexp.MustCompile(`-(?:Xmx|XX:MaxHeapSize=)(\d+)([kKmMgG]?)`)
-	maxRAMFlag    = regexp.MustCompile(`-XX:MaxRAM=(\d+)([kKmMgG]?)`)
-	heapShareFlag = regexp.MustCompile(`-XX:MaxRAMPercentage=(\d+(?:\.\d+)?)()`)
+	metaspaceFlag = lazyregexp.New(`-XX:MaxMetaspaceSize=(\d+)([kKmMgG]?)`)
+	maxHeapFlag   = lazyregexp.New(`-(?:Xmx|XX:MaxHeapSize=)(\d+)([kKmMgG]?)`)
+	maxRAMFlag    = lazyregexp.New(`-XX:MaxRAM=(\d+)([kKmMgG]?)`)
+	heapShareFlag = lazyregexp.New(`-XX:MaxRAMPercentage=(\d+(?:\.\d+)?)()`)
 )
 
 // jvmFlag returns the last value of a flag, multiplied by its unit, or 0.
-func jvmFlag(flag *regexp.Regexp, args string) (value float64) {
+func jvmFlag(flag *lazyregexp.Regexp, args string) (value float64) {
 	for _, m := range flag.FindAllStringSubmatch(args, -1) {
 		n, _ := strconv.ParseFloat(m[1], 64) // the pattern matches only numbers
 		value = n * float64(int(1)<<(10*strings.Index(" kmg", strings.ToLower(m[2]))))

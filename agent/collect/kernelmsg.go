@@ -1,8 +1,9 @@
 package collect
 
 import (
-	"regexp"
 	"strings"
+
+	"github.com/forestall/forestall/internal/lazyregexp"
 )
 
 // messageKind is the class of a kernel message.
@@ -30,44 +31,44 @@ const (
 var messageFormats = []struct {
 	kind    messageKind
 	key     string
-	pattern *regexp.Regexp
+	pattern *lazyregexp.Regexp
 }{
 	// Devices reject optional commands, and the kernel continues without them.
-	{incidental, " error, dev ", regexp.MustCompile(`\((?:DISCARD|WRITE_ZEROES|WRITE_SAME|SECURE_ERASE)\)|(?:operation not supported|nonblocking retry|kernel resource|device resource) error`)},
+	{incidental, " error, dev ", lazyregexp.New(`\((?:DISCARD|WRITE_ZEROES|WRITE_SAME|SECURE_ERASE)\)|(?:operation not supported|nonblocking retry|kernel resource|device resource) error`)},
 	// The prefix is end_request, blk_update_request or print_req_error; recent kernels have none.
-	{ioError, " error, dev ", regexp.MustCompile(` error, dev ([^ ,]+), sector `)},
-	{ioError, "Buffer I/O error", regexp.MustCompile(`^Buffer I/O error on dev(?:ice)? ([^ ,]+),`)},
-	{fsFailed, "-fs (", regexp.MustCompile(`^(?:EXT[234]|F2FS)-fs \(([^)]+)\): (?:(?:error: )?[Rr]emounting filesystem read-only|shut down requested)`)},
-	{fsMounted, "-fs (", regexp.MustCompile(`^(?:EXT[234]|F2FS)-fs \(([^)]+)\): (?:re-mounted|mounted filesystem|Mounted with)`)},
-	{ioError, "EXT", regexp.MustCompile(`^EXT[234]-fs (?:error \(device ([^)]+)\)|warning \(device ([^)]+)\): .*I/O error)`)},
-	{fsFailed, "XFS (", regexp.MustCompile(`^XFS \(([^)]+)\): .*(?:Shutting down filesystem|has been shut down)`)},
-	{fsMounted, "XFS (", regexp.MustCompile(`^XFS \(([^)]+)\): Mounting `)},
-	{ioError, "XFS (", regexp.MustCompile(`^XFS \(([^)]+)\): (?:metadata I/O error|log I/O error|writeback error|Metadata (?:corruption|CRC error) detected)`)},
-	{ioError, ": writeback error on inode", regexp.MustCompile(`^(\S+): writeback error`)},
-	{fsFailed, "forced readonly", regexp.MustCompile(`^BTRFS.* \(device ([^ :)]+)`)},
+	{ioError, " error, dev ", lazyregexp.New(` error, dev ([^ ,]+), sector `)},
+	{ioError, "Buffer I/O error", lazyregexp.New(`^Buffer I/O error on dev(?:ice)? ([^ ,]+),`)},
+	{fsFailed, "-fs (", lazyregexp.New(`^(?:EXT[234]|F2FS)-fs \(([^)]+)\): (?:(?:error: )?[Rr]emounting filesystem read-only|shut down requested)`)},
+	{fsMounted, "-fs (", lazyregexp.New(`^(?:EXT[234]|F2FS)-fs \(([^)]+)\): (?:re-mounted|mounted filesystem|Mounted with)`)},
+	{ioError, "EXT", lazyregexp.New(`^EXT[234]-fs (?:error \(device ([^)]+)\)|warning \(device ([^)]+)\): .*I/O error)`)},
+	{fsFailed, "XFS (", lazyregexp.New(`^XFS \(([^)]+)\): .*(?:Shutting down filesystem|has been shut down)`)},
+	{fsMounted, "XFS (", lazyregexp.New(`^XFS \(([^)]+)\): Mounting `)},
+	{ioError, "XFS (", lazyregexp.New(`^XFS \(([^)]+)\): (?:metadata I/O error|log I/O error|writeback error|Metadata (?:corruption|CRC error) detected)`)},
+	{ioError, ": writeback error on inode", lazyregexp.New(`^(\S+): writeback error`)},
+	{fsFailed, "forced readonly", lazyregexp.New(`^BTRFS.* \(device ([^ :)]+)`)},
 
-	{cgroupOOM, "oom-kill:", regexp.MustCompile(`,oom_memcg=(.*),task_memcg=`)},
-	{cgroupOOM, "as a result of limit of", regexp.MustCompile(`as a result of limit of (\S+)`)}, // before Linux 5.0
-	{cpusetOOM, "oom-kill:", regexp.MustCompile(`constraint=CONSTRAINT_(?:CPUSET|MEMORY_POLICY)`)},
+	{cgroupOOM, "oom-kill:", lazyregexp.New(`,oom_memcg=(.*),task_memcg=`)},
+	{cgroupOOM, "as a result of limit of", lazyregexp.New(`as a result of limit of (\S+)`)}, // before Linux 5.0
+	{cpusetOOM, "oom-kill:", lazyregexp.New(`constraint=CONSTRAINT_(?:CPUSET|MEMORY_POLICY)`)},
 	// Older kernels log "Kill process" for the decision, and "Killed process" without a prefix.
-	{outOfMemory, "Out of memory", regexp.MustCompile(`^Out of memory(?: \(oom_kill_allocating_task\))?: Kill(?:ed)? process`)},
+	{outOfMemory, "Out of memory", lazyregexp.New(`^Out of memory(?: \(oom_kill_allocating_task\))?: Kill(?:ed)? process`)},
 
-	{transmitStall, "NETDEV WATCHDOG", regexp.MustCompile(`(\S+): NETDEV WATCHDOG: CPU|NETDEV WATCHDOG: (\S+) \(`)},
-	{transmitStall, " Unit Hang", regexp.MustCompile(`(\S+): Detected (?:Hardware|Tx) Unit Hang`)},
+	{transmitStall, "NETDEV WATCHDOG", lazyregexp.New(`(\S+): NETDEV WATCHDOG: CPU|NETDEV WATCHDOG: (\S+) \(`)},
+	{transmitStall, " Unit Hang", lazyregexp.New(`(\S+): Detected (?:Hardware|Tx) Unit Hang`)},
 
-	{lockup, "BUG", regexp.MustCompile(`BUG: (?:soft lockup - CPU|unable to handle|kernel NULL pointer dereference)|^kernel BUG at `)},
+	{lockup, "BUG", lazyregexp.New(`BUG: (?:soft lockup - CPU|unable to handle|kernel NULL pointer dereference)|^kernel BUG at `)},
 	{lockup, "hard LOCKUP", nil},
-	{lockup, "INFO: rcu_", regexp.MustCompile(`INFO: rcu_\w+ (?:self-)?detected stall`)},
-	{lockup, "general protection fault", regexp.MustCompile(`^(?:Oops: )?general protection fault`)}, // those of programs begin with "traps:"
+	{lockup, "INFO: rcu_", lazyregexp.New(`INFO: rcu_\w+ (?:self-)?detected stall`)},
+	{lockup, "general protection fault", lazyregexp.New(`^(?:Oops: )?general protection fault`)}, // those of programs begin with "traps:"
 	{hardwareFailed, "Uncorrected hardware memory error", nil},
-	{hardwareFailed, "Memory failure: ", regexp.MustCompile(`recovery action for`)},
-	{hardwareFailed, "[Hardware Error]", regexp.MustCompile(`event severity: fatal|Uncorrected, software (?:restartable|containable) error`)},
+	{hardwareFailed, "Memory failure: ", lazyregexp.New(`recovery action for`)},
+	{hardwareFailed, "[Hardware Error]", lazyregexp.New(`event severity: fatal|Uncorrected, software (?:restartable|containable) error`)},
 }
 
 // incidentalMessage matches kernel messages about individual devices, paths and processes,
 // which are ignored. If such a fault affects a resource, a classified message or a counter
 // also shows it.
-var incidentalMessage = regexp.MustCompile(`(?i)^(?:s[dr] \d|scsi|ata\d|usb |floppy|nvme|loop|blk_|print_req_error|buffer_io_error|lost page write|md[/:]|device-mapper|` +
+var incidentalMessage = lazyregexp.New(`(?i)^(?:s[dr] \d|scsi|ata\d|usb |floppy|nvme|loop|blk_|print_req_error|buffer_io_error|lost page write|md[/:]|device-mapper|` +
 	` ?rport-| ?connection\d|qla2xxx|lpfc|mpt\dsas|\w+-fs|xfs|btrfs|jbd2|aborting journal|isofs|squashfs|cifs|nfs|edac|killed process)|` +
 	`oom[-_]|out of memory|hardware error|AER:|PCIe Bus Error|^pcieport|link is down`)
 

@@ -2,8 +2,9 @@ package collect
 
 import (
 	"os"
-	"regexp"
 	"strconv"
+
+	"github.com/forestall/forestall/internal/lazyregexp"
 )
 
 const (
@@ -11,7 +12,7 @@ const (
 	semiSpace = 16 << 20 // default size of each half of the young generation
 )
 
-var v8Flag = regexp.MustCompile(`--max[-_](old|semi)[-_]space[-_]size=(\d+)`)
+var v8Flag = lazyregexp.New(`--max[-_](old|semi)[-_]space[-_]size=(\d+)`)
 
 // v8 measures the heap of a Node.js process by its memory mappings. V8 aligns its
 // pages to 256 KiB, which sets them apart from buffers and other native memory.

@@ -3,12 +3,13 @@ package collect
 import (
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/forestall/forestall/internal/lazyregexp"
 )
 
 // mountsEvery is the longest time between two readings of the mount table.
@@ -145,7 +146,7 @@ func (v *volumes) descend(vol *volume, name string, depth int) {
 	}
 }
 
-var nvmeNamespace = regexp.MustCompile(`^(nvme\d+)(n\d+)$`)
+var nvmeNamespace = lazyregexp.New(`^(nvme\d+)(n\d+)$`)
 
 // nvmePaths returns the hidden devices, such as nvme0c0n1, through which native multipath reaches a
 // namespace such as nvme0n1. Local server disks have one too. Block errors name that device, and

@@ -281,6 +281,7 @@ func parseGuardianFlags(name string, args []string) (g guardianFlags, err error)
 // run calls f with a context that also ends when the node is permanently removed.
 func (g guardianFlags) run(ctx context.Context, f func(ctx context.Context, log *slog.Logger) error) error {
 	debug.SetGCPercent(20)
+	debug.FreeOSMemory() // before guardian.Harden locks the garbage of package initialization into memory
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	group, ctx := errgroup.WithContext(ctx)

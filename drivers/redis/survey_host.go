@@ -6,7 +6,6 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -18,6 +17,7 @@ import (
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/host/command"
 	"github.com/forestall/forestall/internal/host/procset"
+	"github.com/forestall/forestall/internal/lazyregexp"
 )
 
 // findServer returns the process of the server to adopt, and any other servers that run in its
@@ -58,7 +58,7 @@ func (in *inspection) checkProcess(q procset.Proc, others []procset.Proc) {
 	}
 }
 
-var serviceUnit = regexp.MustCompile(`(?m)/([^/\s]+\.service)$`)
+var serviceUnit = lazyregexp.New(`(?m)/([^/\s]+\.service)$`)
 
 // checkSupervisor looks for a program that would start the server again after a fence or a reboot.
 func (in *inspection) checkSupervisor(ctx context.Context, q procset.Proc) {
@@ -90,7 +90,7 @@ func (in *inspection) checkSupervisor(ctx context.Context, q procset.Proc) {
 	}
 }
 
-var renameCommand = regexp.MustCompile(`(?im)^\s*rename-command\s`)
+var renameCommand = lazyregexp.New(`(?im)^\s*rename-command\s`)
 
 func (in *inspection) checkFiles() {
 	path := in.found.Config

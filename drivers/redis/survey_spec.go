@@ -8,22 +8,22 @@ import (
 	"fmt"
 	"maps"
 	"reflect"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/forestall/forestall/internal/db/resp"
+	"github.com/forestall/forestall/internal/lazyregexp"
 )
 
 var (
 	// ignoredSetting matches aliases, and settings that concern one host or that the driver replaces.
-	ignoredSetting = regexp.MustCompile(`slave|ziplist|^cluster-|^replica-announce|^unixsocket|^(master|primary)(auth|user)$|` +
+	ignoredSetting = lazyregexp.New(`slave|ziplist|^cluster-|^replica-announce|^unixsocket|^(master|primary)(auth|user)$|` +
 		`^(lua-time-limit|aclfile|appenddirname|appendfilename|bind|daemonize|dbfilename|dir|logfile|pidfile|protected-mode|replicaof|requirepass|set-proc-title|supervised)$`)
 	// optionalSetting matches settings that clients do not notice. They are compared only if declared.
-	optionalSetting = regexp.MustCompile(`^(repl-diskless-|syslog-|always-show-logo$|proc-title-template$|locale-collate$|replica-priority$)`)
+	optionalSetting = lazyregexp.New(`^(repl-diskless-|syslog-|always-show-logo$|proc-title-template$|locale-collate$|replica-priority$)`)
 	// fixedSetting matches the remaining settings that redis.settings cannot contain.
-	fixedSetting  = regexp.MustCompile(`^(port|tls-port|replica-read-only|replica-serve-stale-data|tls-replication|tls-(cert|key|ca-cert)-file)$`)
-	secretSetting = regexp.MustCompile(`pass|secret|token`)
+	fixedSetting  = lazyregexp.New(`^(port|tls-port|replica-read-only|replica-serve-stale-data|tls-replication|tls-(cert|key|ca-cert)-file)$`)
+	secretSetting = lazyregexp.New(`pass|secret|token`)
 )
 
 func (in *inspection) checkSettings(ctx context.Context, model *resp.Conn) {

@@ -3,7 +3,6 @@ package redis
 import (
 	"context"
 	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -11,13 +10,14 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/internal/db/resp"
+	"github.com/forestall/forestall/internal/lazyregexp"
 )
 
 // agentUser is the account with which the local agent installs a changed
 // redis.password_file. A spec cannot declare this name.
 const agentUser = "forestall/agent"
 
-var passwordHash = regexp.MustCompile(`#[0-9a-f]{64}`)
+var passwordHash = lazyregexp.New(`#[0-9a-f]{64}`)
 
 // users returns the ACL rules of every user by name. They contain only hashes of
 // the passwords.

@@ -6,19 +6,19 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"regexp"
 	"slices"
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/host/command"
+	"github.com/forestall/forestall/internal/lazyregexp"
 )
 
 var errUnsupported = errors.New("supported versions are Redis 7 and 8, and Valkey 7 to 9")
 
 // versionLine matches the output of --version. Valkey 7.2 prints no product name.
-var versionLine = regexp.MustCompile(`(?m)^(Redis server|Valkey server|Server) v=((\d+)\.\S+)`)
+var versionLine = lazyregexp.New(`(?m)^(Redis server|Valkey server|Server) v=((\d+)\.\S+)`)
 
 // installed is the cached --version output of one program file.
 type installed struct {

@@ -6,20 +6,20 @@ import (
 	"maps"
 	"net/netip"
 	"os"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/forestall/forestall/internal/host/procset"
+	"github.com/forestall/forestall/internal/lazyregexp"
 	"github.com/forestall/forestall/internal/spec/discovered"
 )
 
 var (
 	// plumbing matches the units that belong to the host instead of serving an application.
-	plumbing = regexp.MustCompile(`^(forestall.*|systemd-.*|sshd?|dropbear|user|(serial-)?getty|crond?|dbus|rpcbind|rpc-.*|nfs-.*|cups.*|avahi-daemon|NetworkManager|tailscaled|` +
+	plumbing = lazyregexp.New(`^(forestall.*|systemd-.*|sshd?|dropbear|user|(serial-)?getty|crond?|dbus|rpcbind|rpc-.*|nfs-.*|cups.*|avahi-daemon|NetworkManager|tailscaled|` +
 		`docker|containerd|crio|podman|kubelet|libvirtd|virt[a-z]+d|cockpit|(prometheus-)?node[-_]exporter|zabbix-agent2?|nagios-nrpe-server|nrpe|snmpd)(@.*)?\.service$`)
 	// localPlumbing matches the units that belong to the host if they listen only on loopback.
-	localPlumbing = regexp.MustCompile(`^(exim4?|postfix|sendmail|dnsmasq|unbound)(@.*)?\.service$`)
+	localPlumbing = lazyregexp.New(`^(exim4?|postfix|sendmail|dnsmasq|unbound)(@.*)?\.service$`)
 )
 
 const (

@@ -3,12 +3,12 @@ package conf
 import (
 	"fmt"
 	"reflect"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/lazyregexp"
 )
 
 // EncodeGroup returns spec as a YAML document that DecodeGroup reads back unchanged.
@@ -51,8 +51,8 @@ func encode(v reflect.Value, newline string) string {
 }
 
 var (
-	plainText = regexp.MustCompile(`^[A-Za-z/][\w./-]*$`)
-	keyword   = regexp.MustCompile(`(?i)^(y|n|yes|no|on|off|true|false|null)$`)
+	plainText = lazyregexp.New(`^[A-Za-z/][\w./-]*$`)
+	keyword   = lazyregexp.New(`(?i)^(y|n|yes|no|on|off|true|false|null)$`)
 )
 
 func encodeScalar(v reflect.Value) string {

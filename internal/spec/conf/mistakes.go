@@ -3,11 +3,11 @@ package conf
 import (
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/lazyregexp"
 )
 
 // Validate checks a spec that a user submits. It is GroupSpec.ValidateNew, except that it accepts what
@@ -171,7 +171,7 @@ func addsDomain(full, host forestall.NodeID) bool {
 	return first == string(host) && strings.Contains(domain, ".")
 }
 
-var nameWord = regexp.MustCompile(`[a-z]+|[0-9]+`)
+var nameWord = lazyregexp.New(`[a-z]+|[0-9]+`)
 
 // nameWords splits a name into words and numbers, without separators and leading zeros.
 func nameWords(name forestall.NodeID) []string {

@@ -3,12 +3,12 @@ package conf
 import (
 	"fmt"
 	"reflect"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/lazyregexp"
 )
 
 var booleans = map[string]bool{"true": true, "yes": true, "on": true, "false": false, "no": false, "off": false}
@@ -18,7 +18,7 @@ var (
 	keywordTypes = []reflect.Type{
 		reflect.TypeFor[forestall.Kind](), reflect.TypeFor[forestall.Tier](), reflect.TypeFor[forestall.Autonomy](), reflect.TypeFor[forestall.WriterPolicy](),
 	}
-	keywordKeys = regexp.MustCompile(`^(driver|state|log_level|provider\.type|probes\[\d+]\.(type|vantage)|monitoring\..*]\.type|` +
+	keywordKeys = lazyregexp.New(`^(driver|state|log_level|provider\.type|probes\[\d+]\.(type|vantage)|monitoring\..*]\.type|` +
 		`listen\.(protocol|tls|backend_tls|balance|prefer)|` + driverKeywordKeys() +
 		`policy\.(prediction|on_control_loss|on_failure\.action|failback\.mode|.*\.days\[\d+]))$`)
 )
@@ -34,7 +34,7 @@ func driverKeywordKeys() string {
 	return b.String()
 }
 
-var percentKeys = regexp.MustCompile(`(^gc_percent|^policy\.(preprovision|activate|clear|margin|canary\.weight|ramp\.(max_errors|steps\[\d+]))|\.when\.score\w*|\.alerts\[\d+]\.score|\.availability|\.max_loss)$`)
+var percentKeys = lazyregexp.New(`(^gc_percent|^policy\.(preprovision|activate|clear|margin|canary\.weight|ramp\.(max_errors|steps\[\d+]))|\.when\.score\w*|\.alerts\[\d+]\.score|\.availability|\.max_loss)$`)
 
 // foldKeyword returns value in lower case if the field takes a keyword.
 func foldKeyword(value string, t reflect.Type, path string) string {
@@ -64,8 +64,8 @@ func wholeNumber(value string) (int64, bool) {
 }
 
 var (
-	curlyQuoted  = regexp.MustCompile(`^[“”„‘’].*[“”‘’]$`)
-	decimalComma = regexp.MustCompile(`^\d+,\d\d?$|^(0|99),\d+$`)
+	curlyQuoted  = lazyregexp.New(`^[“”„‘’].*[“”‘’]$`)
+	decimalComma = lazyregexp.New(`^\d+,\d\d?$|^(0|99),\d+$`)
 )
 
 // numberRemedy returns the likely meaning of a malformed number, or else fallback.

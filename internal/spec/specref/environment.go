@@ -3,9 +3,10 @@ package specref
 import (
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/forestall/forestall/internal/lazyregexp"
 )
 
 // The environment variables with which the loader, the C library and common runtimes load code
@@ -21,8 +22,8 @@ var (
 		SSL_CERT_FILE SSL_CERT_DIR SSLKEYLOGFILE NODE_EXTRA_CA_CERTS KRB5_CONFIG KRB5_KTNAME PGPASSFILE PGSERVICEFILE PGSSLKEY
 		XDG_CONFIG_HOME XDG_DATA_HOME XDG_CACHE_HOME`)
 
-	runsScript = regexp.MustCompile(`^-XX:On\w*Error=|jdwp|^--inspect|^-[Mm]|^-dt?(:|$)`)
-	loadsCode  = regexp.MustCompile(`^(?:-javaagent:|-agentpath:|-Xbootclasspath[^:]*:|-Djava\.(?:library|class)\.path=|-XX:(?:Flags|VMOptionsFile)=|@|` +
+	runsScript = lazyregexp.New(`^-XX:On\w*Error=|jdwp|^--inspect|^-[Mm]|^-dt?(:|$)`)
+	loadsCode  = lazyregexp.New(`^(?:-javaagent:|-agentpath:|-Xbootclasspath[^:]*:|-Djava\.(?:library|class)\.path=|-XX:(?:Flags|VMOptionsFile)=|@|` +
 		`(?:--require|--import|--(?:experimental[-_])?loader|--(?:class|module|upgrade-module)-path|-classpath|-cp)(?:=|$)|-[Ir])(.*)`)
 )
 
@@ -85,7 +86,7 @@ func (l *list) runtimeOptions(field string, options []string) {
 	}
 }
 
-var envFileLine = regexp.MustCompile(`(?m)^\W*?(?:export\s+)?(\w+)[ \t]*=[ \t]*["']?(.*?)["']?\s*$`)
+var envFileLine = lazyregexp.New(`(?m)^\W*?(?:export\s+)?(\w+)[ \t]*=[ \t]*["']?(.*?)["']?\s*$`)
 
 // envFile returns a parser for the file of NAME=VALUE lines that field names.
 func envFile(field string) func(l *list, dir, text string) {

@@ -4,17 +4,17 @@ import (
 	"cmp"
 	"net"
 	"path/filepath"
-	"regexp"
 	"strings"
 
+	"github.com/forestall/forestall/internal/lazyregexp"
 	"github.com/forestall/forestall/internal/net/netallow"
 )
 
 // Patterns for the names of settings, including those of extensions and future versions.
 var (
-	pathSetting = regexp.MustCompile(`(file|dir|directory|directories|path|location)$`)
-	codeSetting = regexp.MustCompile(`(dynamic_library_path|extension_control_path|extension_destdir|libjvm_location|classpath|module_path)$`)
-	textSetting = regexp.MustCompile(`^(log_line_prefix|search_path|syslog_ident|event_source)$`)
+	pathSetting = lazyregexp.New(`(file|dir|directory|directories|path|location)$`)
+	codeSetting = lazyregexp.New(`(dynamic_library_path|extension_control_path|extension_destdir|libjvm_location|classpath|module_path)$`)
+	textSetting = lazyregexp.New(`^(log_line_prefix|search_path|syslog_ident|event_source)$`)
 )
 
 // postgresSetting adds the references in one postgresql.conf setting. dir is the directory of
@@ -71,9 +71,9 @@ func (l *list) postgresSetting(field, dir, name, value string) {
 }
 
 var (
-	confLine = regexp.MustCompile(`(?m)^[ \t]*([\w.]+)[ \t]*=?[ \t]*(?:'((?:[^'\\\n]|\\.|'')*)'|([^\s#']+))`)
-	listItem = regexp.MustCompile(`(?:"[^"]*"|[^,"])+`)
-	hbaToken = regexp.MustCompile(`#.*|(?:"[^"]*"?|[^\s,"#])+`)
+	confLine = lazyregexp.New(`(?m)^[ \t]*([\w.]+)[ \t]*=?[ \t]*(?:'((?:[^'\\\n]|\\.|'')*)'|([^\s#']+))`)
+	listItem = lazyregexp.New(`(?:"[^"]*"|[^,"])+`)
+	hbaToken = lazyregexp.New(`#.*|(?:"[^"]*"?|[^\s,"#])+`)
 )
 
 // inInstallation reports whether path is in the server's own installation.

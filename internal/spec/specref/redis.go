@@ -2,17 +2,17 @@ package specref
 
 import (
 	"net"
-	"regexp"
 	"strconv"
 	"strings"
 
+	"github.com/forestall/forestall/internal/lazyregexp"
 	"github.com/forestall/forestall/internal/net/netallow"
 )
 
 var (
-	redisWord   = regexp.MustCompile(`(?:"(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'|\S)+`)
-	redisEscape = regexp.MustCompile(`\\x[0-9a-fA-F]{2}|\\.|["']`)
-	redisPath   = regexp.MustCompile(`(file|filename|dir|dirname|path|socket)$`)
+	redisWord   = lazyregexp.New(`(?:"(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'|\S)+`)
+	redisEscape = lazyregexp.New(`\\x[0-9a-fA-F]{2}|\\.|["']`)
+	redisPath   = lazyregexp.New(`(file|filename|dir|dirname|path|socket)$`)
 )
 
 // redisWords splits a value as redis.conf does.

@@ -17,11 +17,11 @@ import (
 	"fmt"
 	"maps"
 	"reflect"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/lazyregexp"
 )
 
 // The kinds of references.
@@ -181,7 +181,7 @@ func ForProbing(spec forestall.GroupSpec) forestall.GroupSpec {
 
 var (
 	driverSections = forestall.DriverSections()
-	listIndex      = regexp.MustCompile(`\[\d+]`)
+	listIndex      = lazyregexp.New(`\[\d+]`)
 )
 
 // UsedByProbes reports whether the nodes that only probe a group use the field.
