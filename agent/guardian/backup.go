@@ -128,7 +128,7 @@ func writePIDFile(path, pid string) error {
 
 type backupGuardian struct {
 	cfg     Config
-	last    map[forestall.GroupID]Group // the newest page that could be read
+	last    pageCopy
 	running sync.WaitGroup
 	// stops maps a group to its overdue lease while its writer is being stopped, and after the
 	// stop has succeeded.
@@ -146,12 +146,10 @@ type overdueLease struct {
 // delay until the next check: one Tick while a lease is held, or less if a writer can become
 // overdue sooner.
 func (m *backupGuardian) checkLeases(ctx context.Context) time.Duration {
-	if groups, err := m.cfg.Page.read(); err == nil {
-		m.last = groups
-	}
-	again := 2 * Tick // shorter than any lease
+	_ = m.last.update(m.cfg.Page) // after an error, the previous leases still expire
+	again := 2 * Tick             // shorter than any lease
 	now := m.cfg.Clock()
-	for id, g := range m.last {
+	for id, g := range m.last.groups {
 		if g.Holder == "" && g.Stopping == "" {
 			m.stops.Delete(id)
 			continue

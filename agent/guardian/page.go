@@ -89,13 +89,29 @@ func (p *Page) write(groups map[forestall.GroupID]Group) error {
 
 // read returns the group states in the shared memory page, which is empty before the first
 // write. It retries if it sees a partial write.
-func (p *Page) read() (groups map[forestall.GroupID]Group, err error) {
+func (p *Page) read() (map[forestall.GroupID]Group, error) {
+	var c pageCopy
+	err := c.update(p)
+	return c.groups, err
+}
+
+// pageCopy holds the newest content of a Page that could be decoded.
+type pageCopy struct {
+	groups        map[forestall.GroupID]Group
+	data, scratch []byte // of equal length
+}
+
+// update decodes p unless every byte is unchanged. After an error, c is as before.
+func (c *pageCopy) update(p *Page) (err error) {
+	if n, _ := p.f.ReadAt(c.scratch, 0); n > 0 && bytes.Equal(c.scratch[:n], c.data) { // the header includes the length
+		return nil
+	}
 	for range 3 {
-		if groups, err = p.readOnce(); err == nil {
+		if err = c.load(p); err == nil {
 			break
 		}
 	}
-	return groups, err
+	return err
 }
 
 // hasWriters reports whether any writer holds a lease or is being stopped. It is also true if
@@ -110,16 +126,20 @@ func (p *Page) hasWriters() bool {
 	return err != nil
 }
 
-func (p *Page) readOnce() (map[forestall.GroupID]Group, error) {
+func (c *pageCopy) load(p *Page) error {
 	st, err := p.f.Stat()
 	if err != nil || st.Size() == 0 {
-		return nil, err
+		return err
 	}
 	data := make([]byte, st.Size())
 	if _, err := p.f.ReadAt(data, 0); err != nil {
-		return nil, fmt.Errorf("guardian: %w", err)
+		return fmt.Errorf("guardian: %w", err)
 	}
-	return decodePage(data)
+	groups, err := decodePage(data)
+	if err == nil {
+		*c = pageCopy{groups, data, make([]byte, len(data))}
+	}
+	return err
 }
 
 func decodePage(data []byte) (map[forestall.GroupID]Group, error) {
