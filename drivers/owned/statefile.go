@@ -65,21 +65,26 @@ func (b Book[R, P]) In(p Place) bool {
 
 // Read returns the stored record, or the zero record if the file does not exist.
 func (b Book[R, P]) Read(p Place) (R, error) {
-	var r R
-	data, err := os.ReadFile(p.At(string(b)))
+	r, _, err := b.read(p.At(string(b)))
+	return r, err
+}
+
+func (Book[R, P]) read(path string) (r R, content []byte, err error) {
+	content, err = os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return r, nil
+		return r, nil, nil
 	}
 	if err != nil {
-		return r, err
+		return r, nil, err
 	}
-	if data, err = durable.Unseal(data); err == nil {
+	data, err := durable.Unseal(content)
+	if err == nil {
 		err = json.Unmarshal(data, &r)
 	}
 	if err != nil {
-		return r, fmt.Errorf("%s: %w", p.At(string(b)), err)
+		return r, nil, fmt.Errorf("%s: %w", path, err)
 	}
-	return r, nil
+	return r, content, nil
 }
 
 // CheckUnused rejects a directory that has data but no state file, such as that of a released
@@ -146,8 +151,18 @@ func (b Book[R, P]) edit(p Place, r P, edit func(P) error) error {
 // Running is "unknown" for the caller to fill in. It fails if the directory belongs to
 // another resource.
 func (b Book[R, P]) Observe(ref drivers.Ref) (R, forestall.Observed, error) {
+	return b.observe(ref, b.Read)
+}
+
+// ObserveShared is like Observe, but decodes the file only if it has changed. The caller must not
+// modify what the record's maps, slices and pointers refer to.
+func (b Book[R, P]) ObserveShared(ref drivers.Ref) (R, forestall.Observed, error) {
+	return b.observe(ref, b.readShared)
+}
+
+func (Book[R, P]) observe(ref drivers.Ref, read func(Place) (R, error)) (R, forestall.Observed, error) {
 	o := forestall.Observed{Resource: ref.Resource, Running: "unknown", At: time.Now().UTC()}
-	r, err := b.Read(PlaceOf(ref.Dir))
+	r, err := read(PlaceOf(ref.Dir))
 	if err != nil {
 		return r, o, err
 	}

@@ -36,14 +36,15 @@ type set struct {
 	since time.Time // when the main process was first seen
 }
 
-// maxAge returns how long a resource's process list may be cached. Scanning all processes of
+// fresh reports whether a resource's cached process list may be used. Scanning all processes of
 // the host is expensive, but a new server's list expires sooner: it is still starting its
 // children, and telemetry would learn an incomplete list as its baseline.
-func (s set) maxAge() time.Duration {
+func (s set) fresh() bool {
 	if s.at.Sub(s.since) < 15*time.Second {
-		return 500 * time.Millisecond
+		return time.Since(s.at) < 500*time.Millisecond
 	}
-	return 10 * time.Second
+	const every = 10 * time.Second // all lists expire together, so that they can share a scan
+	return time.Since(s.at) < every && time.Now().Truncate(every).Equal(s.at.Truncate(every))
 }
 
 // PIDs returns the process IDs of resource id. The result is cached for up to 10
@@ -52,7 +53,7 @@ func (w *Watch) PIDs(id forestall.ResourceID, look ProcessLister) ([]int, error)
 	w.mu.Lock()
 	c := w.sets[id]
 	w.mu.Unlock()
-	if c.first.PID != 0 && time.Since(c.at) < c.maxAge() && c.first.Alive() {
+	if c.first.PID != 0 && c.fresh() && c.first.Alive() {
 		return c.pids, nil
 	}
 	verify := procset.Verifier()

@@ -26,8 +26,8 @@ func TestPIDsAreCachedLongerAfterStartup(t *testing.T) {
 			}
 			return scans
 		}
-		if starting, settled := scansIn(15), scansIn(60); starting != 15 || settled != 6 {
-			t.Errorf("got %d scans in the first 15s and %d in the next minute, want 15 and 6", starting, settled)
+		if starting, settled := scansIn(15), scansIn(60); starting != 15 || settled != 7 { // the first list expires early, together with those of other resources
+			t.Errorf("got %d scans in the first 15s and %d in the next minute, want 15 and 7", starting, settled)
 		}
 	})
 }

@@ -30,14 +30,14 @@ func (r record) alive() bool {
 // session counts only if it has a file in the resource directory open. It scans
 // every process of the host (about 15 us each).
 func (r record) members(resourceDir, cgroup string) ([]procset.Proc, error) {
-	return r.membersSince(0, resourceDir, cgroup)
+	return procset.Find(r.memberSince(0, resourceDir, cgroup))
 }
 
-// membersSince is like members, but ignores processes that started before the given clock tick.
-func (r record) membersSince(start uint64, resourceDir, cgroup string) ([]procset.Proc, error) {
+// memberSince returns the test that members applies. It rejects processes that started before the given clock tick.
+func (r record) memberSince(start uint64, resourceDir, cgroup string) func(procset.Proc) bool {
 	mark, below := owned.PlaceOf(resourceDir).Marker(), procset.Resolved(resourceDir)+"/"
 	isMember := r.matcher(resourceDir, below, cgroup)
-	return procset.Find(func(p procset.Proc) bool { return p.Start >= start && (isMember(p) || p.Bears(mark)) })
+	return func(p procset.Proc) bool { return p.Start >= start && (isMember(p) || p.Bears(mark)) }
 }
 
 // killer returns a Killer for the instance's processes. It finds them by cgroup, tag and

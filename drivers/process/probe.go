@@ -104,9 +104,9 @@ func (d *Driver) startProbes(ctx context.Context, ref drivers.Ref, r record) *pr
 		run.waiting = last.err
 	}
 	d.probeRuns.Store(ref.Dir, run)
-	go func() { // each probe has its own timeout
+	go func(ref drivers.Ref, r record) { // each probe has its own timeout
 		defer close(run.done)
 		run.report, run.err = d.runProbes(ctx, ref, r, readinessProbes(ref, r))
-	}()
+	}(ref, r) // capturing them would allocate in every status check
 	return run
 }

@@ -411,14 +411,17 @@ func (d *Driver) remove(ctx context.Context, ref drivers.Ref) error {
 func (d *Driver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Observed, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	r, o, err := stateFile.Observe(ref)
+	r, o, err := stateFile.ObserveShared(ref)
 	if err != nil {
 		return o, ref.Wrap("monitor", err)
 	}
-	d.watch.Reap(ref.Resource, r.mainProcess())
 	pids, err := d.pids(ref)
 	if err != nil {
 		return o, ref.Wrap("monitor", err)
+	}
+	alive := r.alive()
+	if !alive {
+		d.watch.Reap(ref.Resource, r.mainProcess())
 	}
 	o.PIDs, o.Running = len(pids), "yes"
 	o.DataEmpty = isEmptyDir(owned.PlaceOf(ref.Dir).Data())
@@ -431,7 +434,7 @@ func (d *Driver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Observ
 	switch {
 	case len(pids) == 0:
 		o.Running, o.ReadyWhy = "no", "not running"+d.postMortem(ref, r)
-	case !r.alive():
+	case !alive:
 		o.ReadyWhy = fmt.Sprintf("the main process has exited and left %d running%s", len(pids), d.postMortem(ref, r))
 	case !r.SyncedAt.IsZero():
 		o.Ready, o.ReadyWhy = true, "frozen; was ready at "+r.SyncedAt.Format(time.RFC3339)
@@ -460,7 +463,14 @@ func (d *Driver) Processes(ref drivers.Ref) []int {
 }
 
 func (d *Driver) pids(ref drivers.Ref) ([]int, error) {
-	return d.watch.PIDs(ref.Resource, func() (procset.Proc, []procset.Proc, error) { return d.listProcesses(ref) })
+	return d.watch.PIDs(ref.Resource, func() (procset.Proc, []procset.Proc, error) {
+		if r, _, err := stateFile.ObserveShared(ref); err == nil && r.alive() {
+			if all, _ := procset.FindRecent(r.mainProcess(), r.memberSince(r.Start, ref.Dir, d.group(ref.Resource))); len(all) > 0 {
+				return r.mainProcess(), all, nil
+			}
+		}
+		return d.listProcesses(ref) // only a new scan can show that no process is left
+	})
 }
 
 // Gone implements drivers.Driver.
@@ -479,7 +489,7 @@ func (d *Driver) listProcesses(ref drivers.Ref) (first procset.Proc, all []procs
 	}
 	// The resource had no processes when its main process started, so the scan can skip all
 	// older processes.
-	all, err = r.membersSince(first.Start, ref.Dir, d.group(ref.Resource))
+	all, err = procset.Find(r.memberSince(first.Start, ref.Dir, d.group(ref.Resource)))
 	return first, all, err
 }
 

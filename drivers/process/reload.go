@@ -13,7 +13,6 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
-	"github.com/forestall/forestall/drivers/owned"
 )
 
 // launchConfig records what a process was started with.
@@ -80,7 +79,7 @@ func launchConfigOf(ref drivers.Ref, port int) *launchConfig {
 // also reports a modified program, and modified files that an argument or a variable
 // names by absolute path, unless the process writes to them itself.
 func (d *Driver) Reload(ctx context.Context, ref drivers.Ref) ([]forestall.PendingChange, error) {
-	r, err := stateFile.Read(owned.PlaceOf(ref.Dir))
+	r, _, err := stateFile.ObserveShared(ref)
 	if err != nil || !r.alive() {
 		return nil, ref.Wrap("reload", err)
 	}
