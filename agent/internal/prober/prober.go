@@ -7,7 +7,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"math/rand/v2"
 	"net"
 	"slices"
 	"strings"
@@ -51,6 +50,7 @@ type Config struct {
 type Prober struct {
 	cfg        Config
 	running    workers.Set[job]
+	batches    batches
 	slots      chan struct{} // a semaphore for probes in progress
 	verdicts   *prometheus.CounterVec
 	certExpiry *prometheus.GaugeVec
@@ -121,7 +121,9 @@ func (pr *Prober) probe(ctx context.Context, p job) {
 		p.Probe.Timeout += wanProbeAllowance
 	}
 	every := max(p.Probe.Interval.D(), 100*time.Millisecond)
-	wait := time.NewTimer(time.Duration(rand.Int64N(int64(every))))
+	batch := pr.batches.join(p.Resource, every)
+	defer pr.batches.leave(batch, p.Resource)
+	wait := time.NewTimer(batch.untilNext())
 	defer wait.Stop()
 	host, port := splitAddress(p.Address)
 	if !p.Own && conns.IsLoopback(host) && !conns.IsLoopback(pr.cfg.Address) {
@@ -144,8 +146,10 @@ func (pr *Prober) probe(ctx context.Context, p job) {
 			return
 		case pr.slots <- struct{}{}:
 		}
-		wait.Reset(every - every/10 + time.Duration(rand.Int64N(int64(every/5)+1)))
+		wait.Reset(batch.untilNext())
+		endTurn := batch.takeTurn()
 		result := runProbe(ctx, &guard, check, target)
+		endTurn()
 		<-pr.slots
 		if ctx.Err() != nil {
 			return
