@@ -56,6 +56,7 @@ type Collector struct {
 	paths     map[forestall.NodeID]string // series names
 	buf       []byte
 	batches   []Batch
+	watched   int        // length of the last result of Watched
 	mu        sync.Mutex // guards each resource's failing
 	dropped   prometheus.Counter
 	scrapes   *prometheus.CounterVec

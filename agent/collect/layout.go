@@ -2,6 +2,7 @@ package collect
 
 import (
 	"bytes"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -72,5 +73,5 @@ func (l *layout) update(text []byte) (ok bool) {
 
 func parseValue(b []byte) (float64, bool) {
 	v, err := strconv.ParseFloat(string(bytes.TrimSuffix(b, []byte("\n"))), 64)
-	return v, err == nil && !bytes.ContainsAny(b, "xX_") // the format has no hexadecimal numbers
+	return v, err == nil && !slices.ContainsFunc(b, func(c byte) bool { return c == 'x' || c == 'X' || c == '_' }) // the format has no hexadecimal numbers
 }

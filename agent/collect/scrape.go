@@ -9,17 +9,14 @@ import (
 	"hash/crc32"
 	"io"
 	"maps"
-	"net"
-	"net/http"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	dto "github.com/prometheus/client_model/go"
 
 	"github.com/forestall/forestall/api/forestall"
-	"github.com/forestall/forestall/internal/net/netallow"
-	"github.com/forestall/forestall/internal/net/proxyproto"
 )
 
 // Time and size limits for one scrape of a metrics endpoint.
@@ -34,14 +31,11 @@ const (
 // endpoint. It skips other metrics: it is unknown whether their higher or lower values are
 // worse, and parsing them would dominate the collector's cost.
 type scraper struct {
-	client *http.Client
-	url    string
-	proxy  string // version of the PROXY protocol, or ""
+	endpoint
 	spec   forestall.MetricsSpec
 	want   map[string]bool // metrics to parse; true if the spec names them
 	kept   bytes.Buffer
 	layout layout
-	buf    *bufio.Reader
 
 	requests, errors, latency query
 	heapUsed, heapMax         query
@@ -52,6 +46,8 @@ type scraper struct {
 
 	families     map[string]*dto.MetricFamily // of the latest scrape; nil if it failed
 	declared     bytes.Buffer                 // names from TYPE lines, between newlines
+	declarations map[string]bool              // results of declares, while declaredSum is unchanged
+	declaredSum  uint32
 	at, previous time.Time
 	counters     map[string]counterState
 	pools        map[string]recentLow
@@ -63,22 +59,10 @@ type scraper struct {
 func newScraper(spec forestall.GroupSpec, address string) *scraper {
 	m := spec.Metrics
 	c := &scraper{
-		url:   "http://" + address + m.Path,
-		proxy: spec.ProxyProtocol(),
-		spec:  m, limit: spec.CallerTimeout.D().Seconds(),
-		want:     map[string]bool{},
+		endpoint: endpoint{url: "http://" + address + m.Path, proxy: spec.ProxyProtocol()},
+		spec:     m, limit: spec.CallerTimeout.D().Seconds(),
+		want: map[string]bool{}, declarations: map[string]bool{},
 		counters: map[string]counterState{}, pools: map[string]recentLow{},
-		buf: bufio.NewReaderSize(nil, 32<<10),
-		client: &http.Client{
-			Transport: &http.Transport{
-				DialContext:            scrapeDialer(spec.ProxyProtocol()),
-				MaxConnsPerHost:        1,
-				IdleConnTimeout:        time.Minute,
-				DisableCompression:     true, // on the same host, decompression costs more than it saves
-				MaxResponseHeaderBytes: 16 << 10,
-			},
-			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
-		},
 	}
 	counters := slices.Concat(requestCounters, withSuffix(requestHistograms, "_count"))
 	c.requests = newQuery("metrics.requests", m.Requests, withSuffix(counters, notMonitoring)...)
@@ -113,16 +97,6 @@ func newScraper(spec forestall.GroupSpec, address string) *scraper {
 	return c
 }
 
-func scrapeDialer(proxyProtocol string) func(ctx context.Context, network, address string) (net.Conn, error) {
-	return func(ctx context.Context, network, address string) (net.Conn, error) {
-		c, err := netallow.Dial(ctx, net.Dialer{Timeout: scrapeTimeout}, network, address)
-		if err != nil {
-			return nil, err
-		}
-		return c, proxyproto.Send(c, proxyProtocol, proxyproto.Header{})
-	}
-}
-
 var selectorWords = strings.NewReplacer("!=", "_not_", "!~", "_not_", "=~", "_", `"`, "", "'", "", "}", "", " ", "")
 
 // seriesName converts a metric's name to one component of a series name, using only a-z, 0-9
@@ -151,32 +125,22 @@ func (c *scraper) matchesTarget(t *Target) bool {
 		c.spec.Requests == m.Requests && c.spec.Errors == m.Errors && c.spec.Latency == m.Latency && slices.Equal(c.spec.Limits, m.Limits)
 }
 
-func (c *scraper) close() { c.client.CloseIdleConnections() }
-
 // fetch gets and parses the metrics. After an error, c.families is nil.
 func (c *scraper) fetch(ctx context.Context) error {
 	c.families = nil
 	ctx, cancel := context.WithTimeout(ctx, scrapeTimeout)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, c.url, nil)
+	err := c.get(ctx, func(body io.Reader) error {
+		c.at = time.Now()
+		return c.parse(body)
+	})
 	if err != nil {
-		return fmt.Errorf("scrape: %w", err)
-	}
-	req.Header.Set("Accept", "text/plain;version=0.0.4")
-	resp, err := c.client.Do(req)
-	if err != nil {
-		return fmt.Errorf("scrape: %w", err)
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		return fmt.Errorf("scrape %s: HTTP status %s", c.url, resp.Status)
-	}
-	c.at = time.Now()
-	if err := c.parse(resp.Body); err != nil {
 		return fmt.Errorf("scrape %s: %w", c.url, err)
 	}
 	return nil
 }
+
+var lineReaders = sync.Pool{New: func() any { return bufio.NewReaderSize(nil, 32<<10) }}
 
 var errTooLong = errors.New("the response exceeds 8 MiB, or the selected metrics exceed 1 MiB")
 
@@ -188,12 +152,14 @@ func (c *scraper) parse(r io.Reader) (err error) {
 	c.declared.Reset()
 	c.declared.WriteByte('\n')
 	all := io.LimitedReader{R: r, N: maxScrapeBytes}
-	c.buf.Reset(&all)
+	lines := lineReaders.Get().(*bufio.Reader)
+	defer lineReaders.Put(lines)
+	lines.Reset(&all)
 	for {
-		text, err := c.buf.ReadSlice('\n')
+		text, err := lines.ReadSlice('\n')
 		if err == bufio.ErrBufferFull { // skip lines over 32 KiB; no selected metric is that long
 			for err == bufio.ErrBufferFull {
-				_, err = c.buf.ReadSlice('\n')
+				_, err = lines.ReadSlice('\n')
 			}
 			text = nil
 		}
@@ -215,6 +181,10 @@ func (c *scraper) parse(r io.Reader) (err error) {
 	if all.N == 0 {
 		return errTooLong
 	}
+	if sum := crc32.ChecksumIEEE(c.declared.Bytes()); sum != c.declaredSum {
+		c.declaredSum = sum
+		clear(c.declarations)
+	}
 	c.families, err = c.layout.parse(c.kept.Bytes())
 	return err
 }
@@ -223,8 +193,11 @@ func (c *scraper) parse(r io.Reader) (err error) {
 // but not parsed, so that the parts of a histogram can be selected like any other series.
 func (c *scraper) wanted(text []byte) bool {
 	text, declaration := bytes.CutPrefix(text, []byte("# TYPE "))
+	if len(text) == 0 || text[0] == '#' {
+		return false
+	}
 	end := slices.IndexFunc(text, func(b byte) bool { return b == '{' || b == ' ' || b == '\t' })
-	if end <= 0 || text[0] == '#' {
+	if end <= 0 {
 		return false
 	}
 	if declaration {
@@ -240,8 +213,15 @@ func (c *scraper) wanted(text []byte) bool {
 
 // declares reports whether a wanted metric has a TYPE line. It may have no series yet.
 func (c *scraper) declares(name string) bool {
-	_, wanted := c.want[name]
-	return wanted && bytes.Contains(c.declared.Bytes(), []byte("\n"+name+"\n"))
+	if _, wanted := c.want[name]; !wanted {
+		return false
+	}
+	found, known := c.declarations[name]
+	if !known {
+		found = bytes.Contains(c.declared.Bytes(), []byte("\n"+name+"\n"))
+		c.declarations[name] = found
+	}
+	return found
 }
 
 // shed stops reading automatically detected metrics, so that they cannot crowd out the

@@ -201,3 +201,12 @@ func BenchmarkScrapeParse(b *testing.B) {
 		}
 	}
 }
+
+func TestScrapeNoticesChangedDeclarations(t *testing.T) {
+	c := newScraper(shop, "127.0.0.1:1")
+	for _, text := range []string{"", "# TYPE shop_requests_total counter\n", ""} {
+		if feed(t, c, text, noon); c.declares("shop_requests_total") != (text != "") {
+			t.Errorf("the result is outdated after %q", text)
+		}
+	}
+}

@@ -47,9 +47,11 @@ func (c *coverage) limit(s Sample, source string) {
 // Watched lists what the last call of Sample could and could not watch, ordered by
 // resource and series. The host's series come first.
 func (c *Collector) Watched() []forestall.WatchedSeries {
-	var all []forestall.WatchedSeries
-	for _, b := range c.batches {
-		var list coverage
+	all := make([]forestall.WatchedSeries, 0, c.watched)
+	var list coverage
+	byResource := func(a, b Batch) int { return cmp.Compare(a.Resource, b.Resource) }
+	for _, b := range slices.SortedFunc(slices.Values(c.batches), byResource) {
+		list = list[:0]
 		r := c.resources[b.Resource]
 		if r != nil {
 			r.describeSources(&list)
@@ -70,14 +72,13 @@ func (c *Collector) Watched() []forestall.WatchedSeries {
 		if r != nil {
 			r.describeGaps(&list)
 		}
+		slices.SortFunc(list, func(a, b forestall.WatchedSeries) int { return strings.Compare(a.Series, b.Series) })
 		for _, w := range list {
 			w.Resource = b.Resource
 			all = append(all, w)
 		}
 	}
-	slices.SortFunc(all, func(a, b forestall.WatchedSeries) int {
-		return cmp.Or(cmp.Compare(a.Resource, b.Resource), cmp.Compare(a.Series, b.Series))
-	})
+	c.watched = len(all)
 	return all
 }
 

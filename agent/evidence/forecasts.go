@@ -52,7 +52,7 @@ func (p *Pipeline) Forecasts(now time.Time) (all []Forecast) {
 			case f.Confidence > 0 || f.Full:
 				all = append(all, f)
 			case f.Role == collect.RoleUsage && (fullest == nil || f.Value/f.Limit > fullest.Value/fullest.Limit):
-				fullest = &f
+				fullest = new(f) // &f would allocate for every series
 			}
 		}
 		if len(all) == before && fullest != nil {
