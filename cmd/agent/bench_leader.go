@@ -87,6 +87,11 @@ func (b *benchLeader) Enroll(_ context.Context, r *forestallpb.EnrollRequest) (*
 	return &forestallpb.EnrollResponse{Certificate: chain, Ca: b.ca.CertificatePEM(), Cluster: "bench", Environment: "here"}, nil
 }
 
+// FetchHistory responds that no other node has a history.
+func (*benchLeader) FetchHistory(context.Context, *forestallpb.FetchHistoryRequest) (*forestallpb.FetchHistoryResponse, error) {
+	return &forestallpb.FetchHistoryResponse{}, nil
+}
+
 // Connect counts and acknowledges reports, and collects task results.
 func (b *benchLeader) Connect(s forestallpb.AgentLink_ConnectServer) error {
 	b.mu.Lock()
