@@ -31,11 +31,10 @@ func (a *Agent) sentinelPeers(group forestall.GroupID) (peers []string) {
 	if a.gossip == nil {
 		return nil
 	}
-	members := a.gossip.Members()
 	for _, c := range a.assignments.Current().Copies[group] {
-		i := slices.IndexFunc(members, func(m gossip.Member) bool { return m.Name == gossipName(c.Node) })
-		if host, _, err := net.SplitHostPort(c.Address); err == nil && i >= 0 && c.Node != a.cfg.Node {
-			if address := net.JoinHostPort(host, members[i].Tags[gossip.TagSentinelPort]); hostPort(address) {
+		m, known := a.gossip.Member(gossipName(c.Node))
+		if host, _, err := net.SplitHostPort(c.Address); err == nil && known && c.Node != a.cfg.Node {
+			if address := net.JoinHostPort(host, m.Tags[gossip.TagSentinelPort]); hostPort(address) {
 				peers = append(peers, address)
 			}
 		}

@@ -19,6 +19,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -102,6 +103,9 @@ type Gossip struct {
 
 	uninformed []Member // see chooseAlias
 	aliases    sync.Map // current alias by name, of the members that have moved
+
+	list    atomic.Pointer[memberList]
+	changes atomic.Uint64 // raised to invalidate list
 }
 
 // Open starts listening for gossip. The caller must then call Run or Close.
@@ -208,6 +212,7 @@ func (g *Gossip) deliver(ctx context.Context) {
 			if !ok {
 				continue
 			}
+			g.changes.Add(1)
 			for _, m := range me.Members {
 				if e := g.event(member(m), me.Type == serf.EventMemberReap); g.cfg.OnEvent != nil {
 					g.cfg.OnEvent(e)
@@ -240,10 +245,20 @@ var merge = backoff.Policy{Min: 2 * time.Minute, Max: 2 * time.Minute}
 // longer partition would remain separate clusters.
 func (g *Gossip) stayMerged(ctx context.Context) {
 	for merge.Wait(ctx, 0) == nil {
-		members := g.Members()
+		members := g.serf.Members()
 		missing := slices.DeleteFunc(slices.Clone(g.cfg.Join), func(seed string) bool {
 			at, err := resolve(ctx, seed[strings.IndexByte(seed, '/')+1:]) // serf allows a "name/" prefix
-			return err != nil || slices.ContainsFunc(members, func(m Member) bool { return m.Address == at.String() })
+			if err != nil {
+				return true
+			}
+			address := at.String()
+			host, _, _ := net.SplitHostPort(address)
+			ip := net.ParseIP(host)
+			alive := func(m serf.Member) bool {
+				return m.Addr.Equal(ip) && m.Status == serf.StatusAlive && member(m).Address == address
+			}
+			return slices.ContainsFunc(members, alive) || // the usual case, which needs no sorted list
+				slices.ContainsFunc(g.sortedMembers(), func(m Member) bool { return m.Address == address })
 		})
 		if len(missing) == 0 || g.alone() {
 			continue
@@ -291,6 +306,7 @@ func (g *Gossip) alone() bool { return g.serf.Memberlist().NumMembers() <= 1 }
 // Join contacts the members at addrs, and succeeds if any responds. It blocks for
 // several seconds per unreachable address.
 func (g *Gossip) Join(addrs []string) (int, error) {
+	defer g.changes.Add(1)
 	n, err := g.serf.Join(addrs, false)
 	if n > 0 {
 		return n, nil
@@ -303,6 +319,7 @@ func (g *Gossip) Join(addrs []string) (int, error) {
 
 // Leave announces a graceful departure, so that others see "left" instead of "failed".
 func (g *Gossip) Leave() error {
+	defer g.changes.Add(1)
 	if err := g.serf.Leave(); err != nil {
 		return fmt.Errorf("leave: %w", err)
 	}
@@ -311,32 +328,15 @@ func (g *Gossip) Leave() error {
 
 // SetTags replaces our tags.
 func (g *Gossip) SetTags(tags map[string]string) error {
+	defer g.changes.Add(1)
 	if err := g.serf.SetTags(tags); err != nil {
 		return fmt.Errorf("set tags: %w", err)
 	}
 	return nil
 }
 
-// Members returns all known members, including this one, ordered by name.
-func (g *Gossip) Members() []Member {
-	ms := g.serf.Members()
-	out := make([]Member, len(ms))
-	for i, m := range ms {
-		out[i] = member(m)
-	}
-	return current(out)
-}
-
 // Address returns the host:port at which other members reach this one.
 func (g *Gossip) Address() string { return member(g.serf.LocalMember()).Address }
-
-// Alive reports whether gossip considers the named member alive.
-func (g *Gossip) Alive(name string) bool {
-	return slices.ContainsFunc(g.serf.Members(), func(m serf.Member) bool {
-		n, _ := parseAlias(m.Name)
-		return n == name && m.Status == serf.StatusAlive
-	})
-}
 
 // RTT estimates the round trip to a member from network coordinates (Vivaldi:
 // Dabek et al., SIGCOMM 2004). It is false while too little is known.
@@ -353,14 +353,6 @@ func (g *Gossip) RTT(name string) (time.Duration, bool) {
 		return 0, false
 	}
 	return ours.DistanceTo(theirs), true
-}
-
-func member(m serf.Member) Member {
-	status := map[serf.MemberStatus]Status{
-		serf.StatusAlive: Alive, serf.StatusLeaving: Leaving, serf.StatusLeft: Left, serf.StatusFailed: Failed,
-	}[m.Status]
-	name, moves := parseAlias(m.Name)
-	return Member{Name: name, Address: net.JoinHostPort(m.Addr.String(), strconv.Itoa(int(m.Port))), Tags: m.Tags, Status: status, moves: moves}
 }
 
 // logWriter passes serf's and memberlist's log lines to slog, one level lower, because they

@@ -28,8 +28,10 @@ func alias(name string, moves int) string {
 }
 
 func parseAlias(alias string) (name string, moves int) {
-	name, suffix, _ := strings.Cut(alias, aliasSeparator)
-	moves, _ = strconv.Atoi(suffix) // 0 without a suffix
+	name, suffix, moved := strings.Cut(alias, aliasSeparator)
+	if moved {
+		moves, _ = strconv.Atoi(suffix)
+	}
 	return name, moves
 }
 
@@ -126,11 +128,9 @@ func (g *Gossip) event(m Member, gone bool) Event {
 	if _, moved := g.aliases.Load(m.Name); !moved && m.moves == 0 {
 		return Event{Member: m, Gone: gone}
 	}
-	for _, now := range g.Members() {
-		if now.Name == m.Name {
-			g.aliases.Store(m.Name, alias(now.Name, now.moves))
-			return Event{Member: now}
-		}
+	if now, known := g.Member(m.Name); known {
+		g.aliases.Store(m.Name, alias(now.Name, now.moves))
+		return Event{Member: now}
 	}
 	g.aliases.Delete(m.Name)
 	return Event{Member: m, Gone: gone}
