@@ -12,8 +12,8 @@ bench-scale: bin/bench-scale ## Measure three servers with 10, 100 and 400 agent
 soak: bin/bench-scale ## Run 12 agents with churn for an hour; fail unless the resource use is flat
 	$(ISOLATED) bin/bench-scale -agents 12 -soak 1h $(BENCH)
 
-bench-gossip: ## Measure serf with MEMBERS (1000) members on an in-memory network
-	GOGC=200 go test -count=1 -cpu 1 -v -timeout 0 -run '^TestLargePool$$' ./internal/net/gossip -members $(or $(MEMBERS),1000)
+bench-gossip: ## Measure one serf member among MEMBERS (5000) simulated ones; REAL=N runs N real members
+	$(if $(REAL),GOGC=200) go test -count=1 -cpu 1 -v -timeout 0 -run '^$(if $(REAL),TestLargePool,TestMemberOfSimulatedPool)$$' ./internal/net/gossip -members $(or $(REAL),$(MEMBERS),5000)
 
 bench-pass: ## Measure a reconcile pass after one change, with up to 10,000 nodes
 	go test -run '^$$' -bench PassAfterOneChange -benchtime 200x ./server/internal/agentlink

@@ -13,7 +13,9 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-var poolSize = flag.Int("members", 12, "number of members in TestLargePool")
+var poolSize = flag.Int("members", 12, "number of members in TestLargePool and TestMemberOfSimulatedPool")
+
+const quiet = 2000 // bytes per member and second; a backlog of broadcasts sends ten times that
 
 func cpuTime(t *testing.T) time.Duration {
 	var u syscall.Rusage
@@ -37,7 +39,6 @@ func (m metered) WriteToAddress(b []byte, a memberlist.Address) (time.Time, erro
 // TestLargePool checks that a pool converges, becomes quiet and detects a crash. It logs the
 // virtual time of each, and the real cost per member.
 func TestLargePool(t *testing.T) {
-	const quiet = 2000 // bytes per member and second; a backlog of broadcasts sends ten times that
 	synctest.Test(t, func(t *testing.T) {
 		p, n := newPool(t), *poolSize
 		var sent atomic.Int64
@@ -73,13 +74,11 @@ func TestLargePool(t *testing.T) {
 		wait("the join broadcasts end", func() bool { return traffic(5*time.Second) < quiet })
 		t.Logf("the join broadcasts end after %s", time.Since(began))
 
-		runtime.GC()
-		var memory runtime.MemStats
-		runtime.ReadMemStats(&memory)
+		heap := liveHeap()
 		before := cpuTime(t)
 		idle := traffic(presence.Max)
 		t.Logf("idle, per member: %s of CPU time and %d bytes of UDP a second, %.2f MB of heap",
-			(cpuTime(t)-before)/time.Duration(n*int(presence.Max.Seconds())), idle, float64(memory.HeapAlloc)/1e6/float64(n))
+			(cpuTime(t)-before)/time.Duration(n*int(presence.Max.Seconds())), idle, heap/1e6/float64(n))
 		if idle >= quiet {
 			t.Errorf("an idle member sends %d bytes a second, want less than %d", idle, quiet)
 		}
@@ -87,5 +86,68 @@ func TestLargePool(t *testing.T) {
 		p.net.Isolate("n2")
 		delete(p.member, "n2")
 		waitForAll("all members detect a crash", func(g *Gossip) bool { return g.serf.Memberlist().NumMembers() == n-1 && !g.Alive("n2") })
+	})
+}
+
+func liveHeap() float64 {
+	runtime.GC()
+	var memory runtime.MemStats
+	runtime.ReadMemStats(&memory)
+	return float64(memory.HeapAlloc)
+}
+
+// TestMemberOfSimulatedPool logs what it costs to join a pool and to stay in it. Only two members
+// are real; see crowd.
+func TestMemberOfSimulatedPool(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, n, empty := newPool(t), *poolSize, liveHeap()
+		add := func(name, partner string) (c *crowd) {
+			p.add(name, func(cfg *Config) {
+				c = newCrowd(cfg.Transport, p.net.Host(partner).IP().String()+":7946")
+				cfg.Transport, cfg.Join, cfg.OnEvent = c, nil, nil
+			})
+			return c
+		}
+		awaitQuiet := func(c *crowd) {
+			for before := int64(-5 * quiet); c.udp.Load()-before >= 5*quiet; time.Sleep(5 * time.Second) {
+				before = c.udp.Load()
+			}
+		}
+		first := add("n1", "n2")
+		for i := range n - 2 {
+			first.announce(i, 1)
+			time.Sleep(time.Millisecond)
+		}
+		awaitQuiet(first)
+
+		began, cpu := time.Now(), cpuTime(t)
+		second := add("n2", "n1")
+		g := p.member["n2"]
+		if _, err := g.Join([]string{second.partner}); err != nil || g.serf.NumNodes() != n {
+			t.Fatalf("%d of %d members are known after the join: %v", g.serf.NumNodes(), n, err)
+		}
+		t.Logf("join: %s on the network, %s of CPU time on both sides, %d bytes of TCP", time.Since(began), cpuTime(t)-cpu, second.tcp.Load())
+		awaitQuiet(second)
+		t.Logf("its broadcasts end after %s, %s of CPU time and %d bytes of UDP", time.Since(began), cpuTime(t)-cpu, second.udp.Load())
+
+		// A member caches the coordinates of those that it has probed, one per second.
+		idle := max(time.Duration(n)*time.Second, 6*presence.Max)
+		second.udp.Store(0)
+		second.tcp.Store(0)
+		began, cpu = time.Now(), cpuTime(t)
+		for i := 2; time.Since(began) < idle; i++ {
+			first.announce(i%(n-2), i)
+			second.announce(i%(n-2), i)
+			time.Sleep(presence.Delay(0) / announcers)
+		}
+		seconds := int64(idle.Seconds())
+		t.Logf("idle, per member and second: %s of CPU time, %d bytes of UDP and %d of TCP; %.1f MB of heap",
+			(cpuTime(t)-cpu)/time.Duration(2*seconds), second.udp.Load()/seconds, second.tcp.Load()/seconds, (liveHeap()-empty)/2e6)
+		if alive, sent := g.serf.Memberlist().NumMembers(), second.udp.Load()/seconds; alive != n || sent >= quiet {
+			t.Errorf("%d of %d members are alive, and an idle one sends %d bytes a second", alive, n, sent)
+		}
+		if allocs := testing.AllocsPerRun(100, func() { g.Alive("n1") }); allocs > 0 {
+			t.Errorf("looking up one member makes %.0f allocations; it must not copy the list", allocs)
+		}
 	})
 }
