@@ -107,5 +107,5 @@ func (l *lastReport) waiting(s fsm.State, node forestall.NodeID, revision uint64
 // awaitsReports reports whether g has an operation, or a new primary whose commits may be blocked
 // until it gets its first synchronous standby set.
 func awaitsReports(g forestall.Group) bool {
-	return g.Operation != "" || g.Sync.Writer != "" && g.Sync.Index == 0 && g.Spec.Capabilities().Sync.Degrades
+	return g.Operation != "" || g.Sync.Writer != "" && g.Sync.Index == 0 && g.Spec.Capabilities().Sync.Standbys > 0
 }
