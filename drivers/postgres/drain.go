@@ -130,6 +130,9 @@ func (d *Driver) Prepare(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 		})
 		return withWarnings("the checks passed", open, warning), ref.Wrap("prepare", err)
 	}
+	soon, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+	_, _ = d.configuredLimits(soon, ref, p, r) // fills the cache for the next start, which reports any error
 	if err := d.pool.use(ctx, ref, p, r.Port, func(c *pgx.Conn) error {
 		_, _, err := awaitTransactions(ctx, c, ref, longTransaction, 0)
 		return err

@@ -41,6 +41,7 @@ type Driver struct {
 	repositoryEvery time.Duration
 	logins          pglogin.Opener
 	versions        memo[string, int]    // by the fileStamp of the postgres binary
+	limits          memo[string, limits] // by limitInputs
 	handoffs        memo[string, func()] // ends the WAL handoff at an address
 	launched        memo[resourceDir, procset.Proc]
 	backlogs        memo[resourceDir, backlog]

@@ -14,6 +14,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/internal/prereq"
 	"github.com/forestall/forestall/internal/host/procset"
 )
 
@@ -70,13 +71,52 @@ func (d *Driver) configured(ctx context.Context, ref drivers.Ref, p resourceDir,
 	return values, g.Wait()
 }
 
+// configuredLimits returns the limits that the configuration files set. The result is cached,
+// because it takes one process per setting, and clients may be waiting for the server's start.
 func (d *Driver) configuredLimits(ctx context.Context, ref drivers.Ref, p resourceDir, r record) (limits, error) {
-	var l limits
+	inputs := limitInputs(ref.Spec.Postgres, p, r)
+	l, cached := d.limits.get(inputs)
+	if cached {
+		return l, nil
+	}
 	values, err := d.configured(ctx, ref, p, r, limitSettings[:]...)
 	for i := 0; err == nil && i < len(l); i++ {
 		l[i], err = strconv.Atoi(values[i])
 	}
+	if err == nil && inputs != "" && inputs == limitInputs(ref.Spec.Postgres, p, r) {
+		d.limits.set(inputs, l)
+	}
 	return l, err
+}
+
+// limitInputs returns everything that determines the configured limits: the binary, which has the
+// defaults, and the assignments in the files. It returns "" if they are not known.
+func limitInputs(spec *forestall.PostgresSpec, p resourceDir, r record) string {
+	a, err := accountOf(spec)
+	if err != nil {
+		return ""
+	}
+	inputs, main := fileStamp(filepath.Join(spec.BinDir, "postgres")), r.files(p).main
+	if prereq.AsAccount(a, func() error {
+		for _, path := range []string{main, filepath.Join(p.Conf(), ourConf), p.inData(autoConf)} {
+			conf, err := readConf(path)
+			if err != nil {
+				return err
+			}
+			if lines := conf.lines[path]; path == main && (len(lines) == 0 || !strings.HasSuffix(lines[len(lines)-1], ourMark)) {
+				return errors.New(ourConf + " is not included last")
+			}
+			for _, e := range conf.entries {
+				if slices.Contains(limitSettings[:], e.name) {
+					inputs += assignment(e.name, e.value)
+				}
+			}
+		}
+		return nil
+	}) != nil {
+		return ""
+	}
+	return inputs
 }
 
 // raiseLimits restarts a standby if its replay is paused because the primary raised a limit
