@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
@@ -140,6 +141,18 @@ func querySource(ctx context.Context, ref drivers.Ref) (sourceInfo, error) {
 	return o, err
 }
 
+// openSource returns the result of querySource, and a session on ref.Source that the caller closes.
+// The two logins overlap, because commits may be waiting for this standby.
+func openSource(ctx context.Context, ref drivers.Ref) (o sourceInfo, c *pgx.Conn, err error) {
+	var g errgroup.Group
+	g.Go(func() (err error) { o, err = querySource(ctx, ref); return err })
+	g.Go(func() (err error) { c, err = connectRemote(ctx, ref, ref.Source, false); return err })
+	if err = g.Wait(); err != nil && c != nil {
+		pglogin.Close(c)
+	}
+	return o, c, err
+}
+
 // replicationCommand runs a replication protocol command and returns its single row.
 func replicationCommand(ctx context.Context, c *pgx.Conn, command string) ([][]byte, error) {
 	results, err := c.PgConn().Exec(ctx, command).ReadAll()
@@ -159,12 +172,15 @@ func makeSlot(ctx context.Context, ref drivers.Ref) error {
 		return err
 	}
 	defer pglogin.Close(c)
-	name := slotName(ref.Resource)
+	return makeSlotOn(ctx, c, slotName(ref.Resource))
+}
+
+func makeSlotOn(ctx context.Context, c *pgx.Conn, name string) error {
 	// Drop a slot that was invalidated because it exceeded max_slot_wal_keep_size.
 	if _, err := c.Exec(ctx, "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = $1 AND wal_status = 'lost'", name); err != nil {
 		return fmt.Errorf("create replication slot %s: %w", name, err)
 	}
-	_, err = c.Exec(ctx, "SELECT pg_create_physical_replication_slot($1::name, true) WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $1)", name)
+	_, err := c.Exec(ctx, "SELECT pg_create_physical_replication_slot($1::name, true) WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $1)", name)
 	if err != nil {
 		return fmt.Errorf("create replication slot %s: %w", name, err)
 	}
@@ -211,12 +227,16 @@ func sourceHasWAL(ctx context.Context, ref drivers.Ref, at uint64) (bool, error)
 		return false, err
 	}
 	defer pglogin.Close(c)
+	return hasWAL(ctx, c, at)
+}
+
+func hasWAL(ctx context.Context, c *pgx.Conn, at uint64) (bool, error) {
 	var size uint64
 	if err := c.QueryRow(ctx, "SELECT pg_size_bytes(current_setting('wal_segment_size'))").Scan(&size); err != nil {
 		return false, err
 	}
 	var has bool
-	err = c.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_ls_waldir() WHERE substr(name, 9) = $1)", segment(at+1, size)).Scan(&has)
+	err := c.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_ls_waldir() WHERE substr(name, 9) = $1)", segment(at+1, size)).Scan(&has)
 	return has, err
 }
 

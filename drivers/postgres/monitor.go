@@ -73,6 +73,20 @@ func queryStatus(ctx context.Context, ref drivers.Ref, p resourceDir, port int) 
 	return queryStatusOn(ctx, c, p)
 }
 
+// pollStatus is like queryStatus, but reuses a connection.
+func (d *Driver) pollStatus(ctx context.Context, ref drivers.Ref, p resourceDir, port int) (s serverStatus, err error) {
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+	err = d.pool.use(ctx, ref, p, port, func(c *pgx.Conn) (err error) {
+		s, err = queryStatusOn(ctx, c, p)
+		return err
+	})
+	if pglogin.Code(err) == adminShutdown { // the connection may be from before a restart
+		return queryStatus(ctx, ref, p, port)
+	}
+	return s, err
+}
+
 func queryStatusOn(ctx context.Context, c *pgx.Conn, p resourceDir) (serverStatus, error) {
 	var (
 		s                              serverStatus

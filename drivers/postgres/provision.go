@@ -60,6 +60,9 @@ func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result
 		}
 	}
 	if err == nil {
+		err = d.endSparseWAL(ref, p, &r)
+	}
+	if err == nil {
 		if err := checkpointNewTimeline(ctx, ref, p, s.data.Received.Timeline); err != nil {
 			d.cfg.Log.Debug("the primary has not completed a checkpoint on its timeline", "resource", ref.Resource, "err", err)
 		}
@@ -71,6 +74,20 @@ func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result
 		Address: r.Address(ref.Host), Position: s.data.Replayed,
 		Message: fmt.Sprintf("%s at %s after %v", s.data.Role, s.data.Replayed, time.Since(began).Round(time.Millisecond)) + r.origin,
 	}, ref.Wrap("provision", err)
+}
+
+// endSparseWAL makes a standby that has caught up allocate its WAL files as configured again.
+// After a failed task, Reload does that.
+func (d *Driver) endSparseWAL(ref drivers.Ref, p resourceDir, r *record) error {
+	if !r.sparseWAL {
+		return nil
+	}
+	r.sparseWAL = false
+	a, err := accountOf(ref.Spec.Postgres)
+	if err != nil {
+		return err
+	}
+	return d.reconfigure(ref, p, *r, a)
 }
 
 // stopWarmStandby stops a standby that has caught up. Activate starts it again.
@@ -87,6 +104,7 @@ func (d *Driver) stopWarmStandby(ctx context.Context, ref drivers.Ref, p resourc
 // provision adopts, creates or rejoins the server, and starts it.
 func (d *Driver) provision(ctx context.Context, ref drivers.Ref, r *record) error {
 	p := dirOf(ref)
+	r.hasConfig = false
 	if _, err := os.Lstat(p.Data()); err == nil && !r.OwnData && r.Adopted == nil {
 		return fmt.Errorf("%s exists and was not created by Forestall; move it away or adopt it: %w", p.Data(), forestall.ErrRefused)
 	}
@@ -118,7 +136,7 @@ func (d *Driver) provision(ctx context.Context, ref drivers.Ref, r *record) erro
 			d.cfg.Log.Warn("configuration is not in sync", "group", ref.Group, "resource", ref.Resource, "err", err)
 		}
 	}
-	if ref.Source != "" {
+	if ref.Source != "" && !r.hasConfig {
 		share()
 	}
 	if err := d.start(ctx, ref, p, r); err != nil {
@@ -152,10 +170,11 @@ func (d *Driver) join(ctx context.Context, ref drivers.Ref, p resourceDir, r *re
 			}
 		}
 	}
-	o, err := querySource(ctx, ref)
+	o, source, err := openSource(ctx, ref)
 	if err != nil {
 		return fmt.Errorf("query the replication source %s: %w", ref.Source, err)
 	}
+	defer pglogin.Close(source)
 	l, err := d.inspectLocalData(ctx, ref, p, r)
 	if err != nil {
 		return err
@@ -180,7 +199,7 @@ func (d *Driver) join(ctx context.Context, ref drivers.Ref, p resourceDir, r *re
 		}
 	}
 	if how == rejoinByStreaming {
-		if has, err := sourceHasWAL(ctx, ref, l.at.Offset); err != nil {
+		if has, err := hasWAL(ctx, source, l.at.Offset); err != nil {
 			return fmt.Errorf("query the replication source %s: %w", ref.Source, err)
 		} else if !has {
 			how, why = rejoinByCopy, fmt.Sprintf("%s no longer has the WAL from %s on", ref.Source, l.at)
@@ -189,8 +208,9 @@ func (d *Driver) join(ctx context.Context, ref drivers.Ref, p resourceDir, r *re
 	d.cfg.Log.Info("rejoining", "group", ref.Group, "resource", ref.Resource, "operation", ref.Task, "epoch", ref.Epoch, "reason", fmt.Sprintf("%s: %s", how, why))
 	ref.Report(5, fmt.Sprintf("%s: %s", how, why))
 	if how == rejoinByStreaming {
-		return d.follow(ctx, ref, p, r)
+		return d.follow(ctx, ref, p, r, source)
 	}
+	pglogin.Close(source) // the other methods can take hours
 	if how == rejoinByRewind {
 		diverged, _ := o.endOf(l.at.Timeline)
 		err := d.rewind(ctx, ref, p, r, diverged)
@@ -261,12 +281,13 @@ func (d *Driver) inspectLocalData(ctx context.Context, ref drivers.Ref, p resour
 }
 
 // follow makes ref.Source the replication source of a standby, which may be running or
-// stopped.
-func (d *Driver) follow(ctx context.Context, ref drivers.Ref, p resourceDir, r *record) error {
-	if err := makeSlot(ctx, ref); err != nil {
+// stopped. source is a session on ref.Source.
+func (d *Driver) follow(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, source *pgx.Conn) error {
+	if err := makeSlotOn(ctx, source, slotName(ref.Resource)); err != nil {
 		return err
 	}
 	before := r.Source
+	r.sparseWAL = r.Fenced && ref.Spec.Capabilities().Sync.Standbys > 0
 	if err := r.change(p, func(r *record) {
 		r.StaleSlots, r.SyncHandover = r.StaleSlots || r.Fenced || r.Writer, ""
 		r.SlotCopies = unconfirmedCopies(slices.Collect(maps.Keys(r.SlotCopies))) // the feedback starts again
@@ -284,6 +305,10 @@ func (d *Driver) follow(ctx context.Context, ref drivers.Ref, p resourceDir, r *
 		}()
 	}
 	if _, runs := p.server(); !runs {
+		soon, cancel := context.WithTimeout(ctx, fetchTimeout)
+		defer cancel()
+		shared, err := queryShared(soon, source)
+		r.hasConfig = err == nil && d.receiveConfig(ctx, ref, p, r, shared) == nil
 		return nil // the next start applies the new source
 	}
 	a, err := accountOf(ref.Spec.Postgres)
@@ -615,7 +640,7 @@ const checkSourceEvery = 50
 func (d *Driver) awaitCatchUp(ctx context.Context, ref drivers.Ref, p resourceDir, r record) (serverStatus, error) {
 	unblock := d.rejoinUnblocker(ctx, ref, p, &r)
 	for try := 1; ; try++ {
-		s, err := queryStatus(ctx, ref, p, r.Port)
+		s, err := d.pollStatus(ctx, ref, p, r.Port)
 		if err != nil {
 			return s, fmt.Errorf("%w; server log: %s", err, p.logSummary())
 		}

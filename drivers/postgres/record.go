@@ -77,7 +77,10 @@ type record struct {
 	// RestoredIn is the epoch in which the data was last replaced with a backup.
 	RestoredIn uint64 `json:"restored_in,omitempty"`
 
-	origin string // for the result of the current task: where new data came from
+	// The remaining fields last only for the current task.
+	origin    string // where new data came from
+	hasConfig bool   // the source's configuration has been applied
+	sparseWAL bool   // commits may be waiting for this standby, so it does not zero-fill new WAL files
 }
 
 // adoptionPending reports whether the server was adopted but has not been activated, fenced or

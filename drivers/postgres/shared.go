@@ -93,10 +93,15 @@ func (d *Driver) shareConfig(ctx context.Context, ref drivers.Ref, p resourceDir
 	if err != nil {
 		d.cfg.Log.Debug("cannot read the primary's configuration", "resource", ref.Resource, "err", err)
 	}
+	return d.receiveConfig(ctx, ref, p, r, shared)
+}
+
+// receiveConfig applies the primary's configuration, which may be nil, to a standby.
+func (d *Driver) receiveConfig(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, shared *sharedConfig) error {
 	if shared == nil || shared.Primary == ref.Resource { // a new primary has yet to publish its own
 		return nil
 	}
-	err = d.inherit(ctx, ref, p, r, r.files(p), *shared)
+	err := d.inherit(ctx, ref, p, r, r.files(p), *shared)
 	// Slot synchronization needs hot_standby_feedback, with which a delayed standby would hold back vacuum.
 	return errors.Join(err, d.receiveSlots(ctx, ref, p, r, shared.FailoverSlots && !ref.Spec.Delayed()))
 }
@@ -196,10 +201,13 @@ func (s sharedConfig) store(data string, a owned.Account) error {
 	return a.Write(data, sharedFile, b)
 }
 
+// fetchTimeout limits the reading of another server's sharedConfig.
+const fetchTimeout = 3 * time.Second
+
 // fetchShared reads the sharedConfig of the server at address. It returns nil if the
 // server has none, as under an agent of an earlier release.
 func fetchShared(ctx context.Context, ref drivers.Ref, address string) (*sharedConfig, error) {
-	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
 	c, err := connectRemote(ctx, ref, address, false)
 	if err != nil {

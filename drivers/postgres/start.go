@@ -250,8 +250,12 @@ func (d *Driver) awaitConnection(ctx context.Context, ref drivers.Ref, p resourc
 	})
 }
 
+// quickStart is how long awaitServer does not inspect the processes of a starting server. Most
+// starts take less, and would compete with the scans of /proc for the CPU.
+const quickStart = 100 * time.Millisecond
+
 // awaitServer retries a query until it succeeds, the server exits or giveUp, which is
-// called after each failure, returns an error.
+// called after failures, returns an error.
 func (d *Driver) awaitServer(ctx context.Context, ref drivers.Ref, p resourceDir, port int, giveUp func(refusal error, set []procset.Proc) error) error {
 	began := time.Now()
 	var load owned.Loading
@@ -260,6 +264,9 @@ func (d *Driver) awaitServer(ctx context.Context, ref drivers.Ref, p resourceDir
 		refusal := queryLocal(ctx, ref, p, port, "SELECT 1", &one)
 		if refusal == nil {
 			return nil
+		}
+		if child, ok := d.launched.get(p); ok && time.Since(began) < quickStart && child.Alive() && owned.Sleep(ctx, wait) == nil {
+			continue
 		}
 		set, err := p.members()
 		if err == nil && len(set) == 0 {

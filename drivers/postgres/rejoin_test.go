@@ -1,0 +1,67 @@
+package postgres
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/forestall/forestall/drivers"
+)
+
+func countInLog(t *testing.T, ref drivers.Ref, text string) int {
+	t.Helper()
+	log, err := os.ReadFile(filepath.Join(dirOf(ref).Log(), "stderr"))
+	noError(t, err)
+	return strings.Count(string(log), text)
+}
+
+// After a switchover of a synchronous pair, commits wait for everything that the rejoin does.
+func TestFormerPrimaryRejoinsWithoutAvoidableWork(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	b.Spec.Postgres.Sync, b.Spec.Postgres.Settings["log_connections"] = 1, "on"
+	one, two := b.pair(t)
+	b.swapRoles(t, &one, &two)
+
+	// The other logins follow the start: for the oldest WAL file and the checkpoint.
+	if n := countInLog(t, two, "database=postgres application_name=pg-1"); n == 0 || n > 3 {
+		t.Errorf("%d SQL logins on the new primary, want 1 to 3", n)
+	}
+	awaitSQL(t, one, "SHOW wal_init_zero", "on")
+	if countInLog(t, one, `parameter "wal_init_zero" removed`) == 0 {
+		t.Error("the standby zero-filled its WAL files during the rejoin")
+	}
+}
+
+func TestConfiguredLimitsAreCachedUntilTheyChange(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	ref, _ := b.pair(t)
+	p := dirOf(ref)
+	canceled, cancel := context.WithCancel(t.Context()) // no process starts with this context
+	cancel()
+	expect := func(maxConnections int, contexts ...context.Context) {
+		t.Helper()
+		for _, ctx := range contexts {
+			if l, err := b.Driver.configuredLimits(ctx, ref, p, record{}); err != nil || l[0] != maxConnections {
+				t.Fatalf("limits %v, error %v; want max_connections %d", l, err, maxConnections)
+			}
+		}
+	}
+	write := func(path, text string) { noError(t, os.WriteFile(path, []byte(text), 0o644)) }
+
+	write(p.inData(mainConf), "include 'more.conf'\n"+includeLine)
+	for n := 31; n <= 32; n++ {
+		write(p.inData("more.conf"), "max_connections = "+itoa(n))
+		expect(n, t.Context(), canceled)
+	}
+	write(filepath.Join(p.Conf(), ourConf), "max_connections = 33")
+	expect(33, t.Context(), canceled)
+	write(p.inData(mainConf), includeLine+"include 'more.conf'\n")
+	expect(32, t.Context())
+	write(p.inData(mainConf), "include 'more.conf'\n"+includeLine)
+	write(p.inData(autoConf), "max_connections = 34")
+	expect(34, t.Context(), canceled)
+}
