@@ -164,7 +164,7 @@ func measure(ctx context.Context, dir string, warm, duration time.Duration, gaug
 		}
 	}()
 	defer func() {
-		cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
+		cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Duration(len(gauges))*10*time.Second)
 		defer cancel()
 		for _, as := range leader.services {
 			_, failed := leader.runTask(cleanup, as, forestall.VerbDeprovision)
