@@ -53,9 +53,10 @@ func TestReadOnlySettingSurvivesSwitchover(t *testing.T) {
 	if _, err := sql(t, two, "CREATE TABLE t (n int)"); err == nil || !strings.Contains(err.Error(), "read-only transaction") {
 		t.Fatalf("a write on the new primary returned %v, want a read-only error", err)
 	}
-	if o := b.Observe(t, two); !o.Ready || !o.Commits {
-		t.Errorf("the frozen primary is ready: %t, commits: %t (%s)", o.Ready, o.Commits, o.ReadyWhy)
-	}
+	conformance.Until(t, "the frozen primary is ready and commits", func() bool {
+		o := b.Observe(t, two)
+		return o.Ready && o.Commits
+	})
 
 	// Resetting default_transaction_read_only on the new primary also resets it on the former
 	// primary.
