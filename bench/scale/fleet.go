@@ -200,7 +200,15 @@ func (f *fleet) down() (groups []forestall.GroupID) {
 }
 
 func (f *fleet) untilServing(ctx context.Context) error {
-	err := local.Until(ctx, patience, "service in every group", func(context.Context) (bool, error) { return len(f.down()) == 0, nil })
+	waiting := f.down()
+	err := local.Until(ctx, patience, "service in every group", func(context.Context) (bool, error) {
+		for len(waiting) > 0 && f.world.of(waiting[0]).active() != "" { // a scan of all groups would take CPU time from them
+			if waiting = waiting[1:]; len(waiting) == 0 {
+				waiting = f.down()
+			}
+		}
+		return len(waiting) == 0, nil
+	})
 	if down := f.down(); err != nil && len(down) > 0 {
 		return fmt.Errorf("%w: %d groups are down:\n%s", err, len(down), f.explain(down[0]))
 	}

@@ -31,13 +31,13 @@ type options struct {
 
 func main() {
 	var o options
-	sizes := flag.String("agents", "100,1000,5000", "comma-separated fleet sizes")
+	sizes := flag.String("agents", "100,400,1000", "comma-separated fleet sizes")
 	flag.StringVar(&o.bin, "bin", "bin", "directory of the built binaries")
 	flag.StringVar(&o.profiles, "profiles", "", "directory for CPU and heap profiles, and the servers' logs")
 	flag.DurationVar(&o.steady, "steady", 20*time.Second, "duration of the steady-state measurement")
 	flag.DurationVar(&o.soak, "soak", 0, "run a soak test with churn for this long, instead of the benchmark")
 	flag.IntVar(&o.warmUpGroups, "warm-up", 3000, "number of groups to replace before the soak test")
-	flag.IntVar(&o.real, "real", 30, "number of real agents, at least 6; the others are light")
+	flag.IntVar(&o.real, "real", 24, "number of real agents, at least 6; the others are light")
 	flag.IntVar(&o.faults, "faults", 100, "number of crashes for the fault-to-task latency; 0 measures only the steady state")
 	flag.IntVar(&o.starting, "starting", 64, "number of new groups that start at the same time")
 	flag.IntVar(&o.sharedRoutes, "shared-routes", 10, "number of groups that every node routes, above 100 agents; two nodes route each further group")

@@ -102,7 +102,8 @@ func (f *fleet) measureOverload(ctx context.Context) error {
 	return f.untilSettled(ctx)
 }
 
-// measureLeaderChange kills the leader, which makes all agents reconnect at once.
+// measureLeaderChange kills the leader, which makes all agents reconnect at once. That server
+// stays down, because replaying its log would take the CPU from the others.
 func (f *fleet) measureLeaderChange(ctx context.Context) error {
 	leader, err := f.leader(ctx)
 	if err != nil {
@@ -119,10 +120,7 @@ func (f *fleet) measureLeaderChange(ctx context.Context) error {
 		return err
 	}
 	f.results.add("leader killed: new leader, all scores back", "%.1f s, %.1f s", elected.Seconds(), time.Since(began).Seconds())
-	if err := f.cluster.Server(leader).Start(); err != nil {
-		return err
-	}
-	if err := sleep(ctx, 12*time.Second); err != nil {
+	if err := sleep(ctx, warmUp); err != nil {
 		return err
 	}
 	f.reportFenced("leader killed")

@@ -68,7 +68,8 @@ func (r *resource) renewScore(models *consolidate.Input, now time.Time) bool {
 		return r.report.Fresh == 0 && r.recent == nil
 	}
 	next, newest := r.idleness(&in, r.idle.active)
-	if !r.idle.covers(&next) || next.expired != nil || r.report.Fresh == 0 || r.report.Probability >= leastExampleScore {
+	outdated := next.expired != nil && slices.ContainsFunc(r.evidence, func(e forestall.Evidence) bool { return now.Sub(e.At) > dropAfter })
+	if !r.idle.covers(&next) || outdated || r.report.Fresh == 0 || r.report.Probability >= leastExampleScore {
 		return false
 	}
 	r.report.Score.At, r.shown.At = newest, newest

@@ -77,6 +77,7 @@ type Config struct {
 type Loop struct {
 	cfg             Config
 	schedule        schedule
+	triage          triage
 	latest          sync.Map                                           // each group's newest forestall.Decision, recorded or not
 	unsteady        sync.Map                                           // the groups whose newest decision is not of the class "steady"
 	predictions     map[forestall.GroupID][]scheduler.ModelPredictions // the notable ones, as of each group's last score
@@ -101,7 +102,8 @@ type Loop struct {
 // New returns the Loop for a new leadership.
 func New(cfg Config) *Loop {
 	return &Loop{
-		schedule: schedule{watched: map[forestall.GroupID]bool{}, quiet: map[forestall.GroupID]quietGroup{}, lateSince: map[forestall.GroupID]time.Time{}, deferredSince: map[forestall.GroupID]time.Time{}},
+		schedule: schedule{watched: map[forestall.GroupID]bool{}, quiet: map[forestall.GroupID]quietGroup{}, lateSince: map[forestall.GroupID]time.Time{}},
+		triage:   triage{down: map[forestall.GroupID]bool{}},
 		cfg:      cfg, predictions: map[forestall.GroupID][]scheduler.ModelPredictions{}, recorded: map[forestall.GroupID]forestall.Decision{},
 		narrowing: map[forestall.GroupID]uint64{}, refused: map[forestall.GroupID]refusal{}, analyses: map[forestall.OperationID]*canaryAnalysis{},
 		positives: map[modelKey]uint32{}, failed: map[forestall.ResourceID]string{}, blindSpots: map[forestall.ResourceID]blindSpot{},
@@ -148,7 +150,9 @@ func (l *Loop) reconcile(ctx context.Context, groups []forestall.GroupID, unchan
 		view.Nodes = l.cfg.Seen.ViewNodes(now)
 		l.assess(ctx, view, active, now)
 		if planning {
-			l.plan(ctx, view, slices.DeleteFunc(active, l.awaitsAgents), quiet, now)
+			s := l.cfg.State()
+			waits := func(id forestall.GroupID) bool { return l.awaitsAgents(id) || l.triage.postpones(s, view, id, l.clock) }
+			l.plan(ctx, view, slices.DeleteFunc(active, waits), quiet, now)
 		}
 	}
 	l.recordFencing(ctx, groups, now)
@@ -182,11 +186,12 @@ func (l *Loop) score(groups []forestall.GroupID, now time.Time) (scheduler.View,
 				stamp = 0
 			}
 			l.schedule.scored(s, &g, stamp)
+			l.triage.note(id, !quiet[id] && isDown(s, view, id), l.clock)
 			l.schedule.noteLate(id, !quiet[id] && s.NodeCount() > passSize && scheduler.OnlyLate(s, view, g, now), l.clock)
 			continue
 		}
 		delete(l.schedule.lateSince, id)
-		delete(l.schedule.deferredSince, id)
+		l.triage.note(id, false, l.clock)
 		l.schedule.forget(id)
 		l.latest.Delete(id)
 		l.unsteady.Delete(id)
@@ -252,13 +257,9 @@ func (l *Loop) plan(ctx context.Context, view scheduler.View, groups []forestall
 		l.schedule.planned(d.Group, quiet[d.Group] && d.Operation == "", now)
 		prev, known := l.lastRecorded(s, d.Group)
 		if known && !scheduler.Changed(prev, d) && d.Operation == "" {
-			delete(l.schedule.deferredSince, d.Group)
 			prev.Waited++ // safety rule 11: the count is committed with the next decision that differs
 			l.recorded[d.Group] = prev
 			l.cfg.Seen.SetRepeats(d.Group, prev.ID, prev.Waited)
-			continue
-		}
-		if known && l.schedule.defers(&d, s.RunningCount(), l.clock) {
 			continue
 		}
 		if wait, refused := l.refused[d.Group]; refused && now.Before(wait.until) {

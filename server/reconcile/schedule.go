@@ -1,7 +1,6 @@
 package reconcile
 
 import (
-	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -33,7 +32,7 @@ const (
 	// replansPerSecond lengthens that interval in a fleet of thousands, up to maxReplanQuiet.
 	replansPerSecond, maxReplanQuiet = 100, time.Minute
 	// confirmSize is the number of unchanged groups that one pass confirms besides.
-	confirmSize = 512
+	confirmSize = 256
 	// awaitLate is how long planning waits for the late evidence of a group that shows no fault,
 	// in a fleet larger than passSize.
 	awaitLate = 2 * evidence.TTL
@@ -48,8 +47,6 @@ type schedule struct {
 	watched   map[forestall.GroupID]bool // not quiet, so planned at every tick
 	quiet     map[forestall.GroupID]quietGroup
 	lateSince map[forestall.GroupID]time.Time // when each group's evidence became late
-
-	deferredSince map[forestall.GroupID]time.Time // see defers
 }
 
 // quietGroup is a group of a large fleet whose last plan needed no action.
@@ -100,6 +97,9 @@ func (l *Loop) Pass(ctx context.Context, now time.Time) (more bool) {
 	if len(groups) > 0 && q.fleetSize > passSize {
 		n = max(passSize/4, len(groups))
 	}
+	if l.triage.active(now) {
+		groups, n = append(groups, l.triage.due(now)...), min(n, maxWatched)
+	}
 	units := s.Units()
 	scheduled, unchanged := l.takeDue(n, len(groups) > 0, now.UTC())
 	groups = append(groups, scheduled...)
@@ -124,7 +124,7 @@ type unchangedGroups struct {
 func (l *Loop) takeDue(n int, hurried bool, now time.Time) (changed []forestall.GroupID, unchanged unchangedGroups) {
 	q, limit := &l.schedule, n+confirmSize
 	if hurried {
-		limit = n + confirmSize/4
+		limit = 4 * n
 	}
 	unchanged.seen = map[forestall.ResourceID]scheduler.Observation{}
 	for ; len(q.due) > 0 && len(changed) < n && limit > 0; q.due, limit = q.due[1:], limit-1 {
@@ -194,18 +194,6 @@ func (l *Loop) awaitsAgents(id forestall.GroupID) bool {
 		return r.Health == forestall.HealthDegraded || r.Health == forestall.HealthFailed
 	}
 	return late && l.clock.Sub(since) < awaitLate && !slices.ContainsFunc(l.cfg.State().ResourcesOf(id), unhealthy)
-}
-
-// defers reports whether recording d should wait. While many operations run, most decisions that start
-// none are outdated within seconds, and storing them would slow a recovery. A veto never waits (safety rule 11).
-func (q *schedule) defers(d *forestall.Decision, running int, now time.Time) bool {
-	since := cmp.Or(q.deferredSince[d.Group], now)
-	if d.Operation != "" || d.Vetoed() != nil || running <= passSize || now.Sub(since) >= awaitLate {
-		delete(q.deferredSince, d.Group)
-		return false
-	}
-	q.deferredSince[d.Group] = since
-	return true
 }
 
 func (q *schedule) noteLate(id forestall.GroupID, late bool, now time.Time) {

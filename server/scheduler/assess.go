@@ -45,6 +45,9 @@ func Quiet(s fsm.State, v View, g forestall.Group, now time.Time) bool {
 	return health.Quiet(s, v, g, now)
 }
 
+// Serves reports whether a group has all its active instances, and none of them shows a fault or a risk.
+func Serves(s fsm.State, v View, g forestall.Group) bool { return health.Serves(s, v, g) }
+
 // OnlyLate reports whether some of a group's evidence is missing or stale, and the rest shows
 // no fault.
 func OnlyLate(s fsm.State, v View, g forestall.Group, now time.Time) (late bool) {

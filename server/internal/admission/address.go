@@ -50,13 +50,9 @@ func (g *Gate) updateNode(ctx context.Context, id forestall.NodeID, h *forestall
 // members that it knew have moved, neither side can find the other.
 func (g *Gate) InviteAgents(ctx context.Context, pool *gossip.Gossip) {
 	for backoff.Sleep(ctx, 2*time.Second) {
-		alive := map[string]bool{}
-		for _, m := range pool.Members() {
-			alive[m.Name] = m.Status == gossip.Alive
-		}
 		var missing []string
 		for id, address := range g.gossipAt.Range {
-			if id := id.(forestall.NodeID); !alive[peers.AgentName(id)] && g.Agents.Connected(id) {
+			if id := id.(forestall.NodeID); !pool.Alive(peers.AgentName(id)) && g.Agents.Connected(id) {
 				missing = append(missing, address.(string))
 			}
 		}

@@ -121,3 +121,25 @@ type noListener struct{}
 func (noListener) Decided(forestall.Decision) {}
 func (noListener) Ended(forestall.Operation)  {}
 func (noListener) Foretold(time.Duration)     {}
+
+func TestLargeOutagePostponesThePlansOfServingGroupsForALimitedTime(t *testing.T) {
+	for down, wait := range map[int]time.Duration{32: 0, 33: 30 * time.Second} {
+		f := newAssignedFleet(t, 40)
+		loop := f.loop(statetest.Noon.Add(-time.Hour))
+		fail := func(id string) {
+			r, _ := f.state.Resource(forestall.ResourceID(id))
+			f.commit(fsm.Transition{Resource: r.ID, Trigger: fsm.TriggerFail, Health: forestall.HealthFailed, Hard: true, Observers: []forestall.NodeID{r.Node}, Reason: "test"})
+		}
+		for i := range down {
+			fail(fmt.Sprintf("g%d-1", i))
+		}
+		fail("g39-2") // a standby
+		for _, after := range []time.Duration{0, time.Second, 30 * time.Second} {
+			loop.Step(t.Context(), statetest.Noon.Add(after))
+			_, repaired := loop.Decision("g0")
+			if _, planned := loop.Decision("g39"); !repaired || planned != (after >= wait) {
+				t.Errorf("%d groups down for %s: planned one of them %t, and a serving one %t", down, after, repaired, planned)
+			}
+		}
+	}
+}

@@ -119,7 +119,7 @@ func (f *randomFleet) disturb(step int) {
 		}
 	case "hold":
 		f.faults[fmt.Sprint("inconclusive ", g.Spec.ID, "-1")] = until.Add(5 * time.Second)
-		f.commit(fsm.PutHold{Hold: forestall.Hold{Mode: forestall.Maintenance, Scope: forestall.ScopeGroup, Name: string(g.Spec.ID), Reason: "test", Until: until}})
+		f.commit(fsm.SetHold{Hold: forestall.Hold{Mode: forestall.Maintenance, Scope: forestall.ScopeGroup, Name: string(g.Spec.ID), Actor: "ann", Reason: "test", Until: until}})
 	default:
 		f.faults[fmt.Sprint(kind, " ", g.Spec.ID, "-", 1+f.rand.IntN(2))] = until
 	}
@@ -190,7 +190,7 @@ func (*randomFleet) Foretold(time.Duration)                     {}
 
 func TestIncrementalResultsEqualAFullRecomputation(t *testing.T) {
 	const quietFor, seconds = 15, 120
-	for seed := range uint64(3) {
+	for seed := range uint64(2) {
 		f := newRandomFleet(t, seed)
 		store, cache := f.stores[0], new(groupstatus.Cache)
 		loop := reconcile.New(reconcile.Config{

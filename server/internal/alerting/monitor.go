@@ -98,7 +98,8 @@ func (m *Monitor) watchAlerts(ctx context.Context) {
 		}
 		began := time.Now()
 		m.scan(began.UTC())
-		pause = min(max(reconcile.TickEvery, backgroundShare*time.Since(began)), 3*time.Second)
+		took := time.Since(began) // long only if thousands of groups have changed, and the leader is busy with them
+		pause = min(max(reconcile.TickEvery, backgroundShare*took), max(3*time.Second, 10*took), 10*time.Second)
 	}
 }
 

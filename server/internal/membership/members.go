@@ -61,11 +61,8 @@ func (ms *Members) AgentAlive(id forestall.NodeID) bool { return ms.Gossip.Alive
 
 // FailureDomain returns the failure_domain in a server's configuration, or nil.
 func (ms *Members) FailureDomain(id forestall.ServerID) []string {
-	name := peers.ServerName(id)
-	for _, m := range ms.Gossip.Members() {
-		if m.Name == name && m.Tags[peers.TagDomain] != "" {
-			return strings.Split(m.Tags[peers.TagDomain], "/")
-		}
+	if m, _ := ms.Gossip.Member(peers.ServerName(id)); m.Tags[peers.TagDomain] != "" {
+		return strings.Split(m.Tags[peers.TagDomain], "/")
 	}
 	return nil
 }
@@ -77,7 +74,8 @@ func (ms *Members) Alive(id forestall.ServerID) bool {
 
 // InGossip reports whether gossip has ever listed a server.
 func (ms *Members) InGossip(id forestall.ServerID) bool {
-	return slices.ContainsFunc(ms.Gossip.Members(), func(m gossip.Member) bool { return m.Name == peers.ServerName(id) })
+	_, listed := ms.Gossip.Member(peers.ServerName(id))
+	return listed
 }
 
 // AliveServers returns the servers that are alive in gossip, sorted by ID.
@@ -99,12 +97,8 @@ func AliveServers(pool *gossip.Gossip) []consensus.Server {
 
 // Version returns the release that a server announces in gossip, or "".
 func (ms *Members) Version(id forestall.ServerID) string {
-	for _, m := range ms.Gossip.Members() {
-		if m.Name == peers.ServerName(id) {
-			return m.Tags[peers.TagVersion]
-		}
-	}
-	return ""
+	m, _ := ms.Gossip.Member(peers.ServerName(id))
+	return m.Tags[peers.TagVersion]
 }
 
 // GossipAddresses returns the gossip addresses of the live servers.

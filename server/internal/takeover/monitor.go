@@ -19,8 +19,8 @@ const (
 	checkWithin = 20 * time.Second
 	// perNode limits the checks that run on one node at a time.
 	perNode = 8
-	// perTick is the number of unchanged groups that are visited each second.
-	perTick = 200
+	// A round of the fleet takes at most roundTicks seconds, with at least minPerTick groups in each.
+	roundTicks, minPerTick = 60, 100
 )
 
 // failedEarlier is the blocker of a failed check whose findings this leader has not received.
@@ -111,7 +111,7 @@ func (m *Monitor) Run(ctx context.Context) {
 			round = s.GroupIDs()
 			m.forgetRemoved(s)
 		}
-		n := min(perTick, len(round))
+		n := min(max(minPerTick, s.GroupCount()/roundTicks+1), len(round))
 		survey := scheduler.NewSurvey(s, scheduler.View{Nodes: m.cfg.Evidence.ViewNodes(now), Prerequisites: m}, now)
 		changes, _ := s.ChangedSince(mark) // the round covers unknown changes
 		mark = s.Mark()

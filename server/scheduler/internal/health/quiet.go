@@ -35,6 +35,21 @@ func Quiet(s fsm.State, v situation.View, g forestall.Group, now time.Time) bool
 	return len(members) > 0
 }
 
+// Serves reports whether a group has all its active instances, and none of them shows a fault or a risk.
+func Serves(s fsm.State, v situation.View, g forestall.Group) bool {
+	active, threshold := 0, situation.LowestThreshold(g)
+	for _, r := range s.ResourcesOf(g.Spec.ID) {
+		if !r.IsActive() {
+			continue
+		}
+		shutsDown := !v.Nodes[r.Node].ShutdownSince.IsZero()
+		if active++; r.Health != forestall.Healthy || r.Stopped || shutsDown || showsFault(r, v.Scores[r.ID], v.Seen[r.ID], threshold) {
+			return false
+		}
+	}
+	return active >= max(1, g.Spec.Instances)
+}
+
 // OnlyLate reports whether some of a group's evidence is missing or stale, and the rest shows
 // no fault.
 func OnlyLate(s fsm.State, v situation.View, g forestall.Group, now time.Time) (late bool) {
