@@ -77,7 +77,7 @@ func (f *fleet) untilMetrics(ctx context.Context, what string, ok func(metrics) 
 			}
 		}
 		// Scraping a large fleet takes CPU time from it.
-		if err := sleep(ctx, max(250, time.Duration(f.size/3))*time.Millisecond); err != nil {
+		if err := sleep(ctx, max(250, time.Duration(f.size))*time.Millisecond); err != nil {
 			return err
 		}
 	}

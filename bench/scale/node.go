@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -9,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -55,6 +57,7 @@ func (n *node) start(d *driver, tape *light.Tape) {
 	n.cancel, n.done = cancel, make(chan struct{})
 	log, missing := slog.New(slog.DiscardHandler), filepath.Join(n.cfg.DataDir, "missing")
 	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(n.cfg.Address)}}
+	var refused sync.Map // addresses
 	parts := agent.Parts{
 		Drivers: map[string]drivers.Driver{"process": d}, Probes: map[string]probes.Probe{"tcp": d.probe},
 		Clock: clock, Log: log, Metrics: prometheus.NewRegistry(), Tap: &n.recorder,
@@ -66,7 +69,14 @@ func (n *node) start(d *driver, tape *light.Tape) {
 			return g, g.Run, err
 		},
 		Dial: func(ctx context.Context, address string) (net.Conn, error) {
-			return dialer.DialContext(ctx, "tcp", address)
+			if _, killed := refused.Load(address); killed && tape != nil {
+				time.Sleep(15 * time.Second) // a redial every second would double the cost of a light agent
+			}
+			conn, err := dialer.DialContext(ctx, "tcp", address)
+			if errors.Is(err, syscall.ECONNREFUSED) {
+				refused.Store(address, true)
+			}
+			return conn, err
 		},
 		Collect: func(c *collect.Config) {
 			c.Proc, c.Sys, c.Kmsg, c.Dir = missing, missing, missing, missing

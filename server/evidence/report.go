@@ -42,8 +42,17 @@ func (s *Store) beginReport(id forestall.NodeID, at time.Time) intake {
 	if n.silentInView || at.Before(n.reported) {
 		s.changeNode(id)
 	}
-	n.reported = at
+	n.reported, s.reported = at, at
 	return intake{Store: s, from: id, sender: n, now: at}
+}
+
+// present corrects the time of a caller that read its clock long ago. Later evidence would seem to
+// be from the future, and a failing probe to have ended. s.mu is held.
+func (s *Store) present(now time.Time) time.Time {
+	if s.reported.Sub(now) > consolidate.Skew/2 {
+		return s.reported
+	}
+	return now
 }
 
 func (in *intake) refuse(class, format string, args ...any) {

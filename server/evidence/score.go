@@ -37,7 +37,7 @@ func (s *Store) tick(state State, existing iter.Seq[forestall.Group], known []fo
 	groups := map[forestall.GroupID]bool{}
 	s.mu.Lock()
 	models := s.modelInput(state.Models())
-	s.models = models
+	s.models, now = models, s.present(now)
 	if s.ticked = now; s.since.IsZero() {
 		s.since = now
 	}

@@ -52,7 +52,7 @@ func (s *Store) Stamp(id forestall.GroupID, now time.Time) Stamp {
 	if g == nil {
 		return 0
 	}
-	if now.Sub(g.viewedAt).Abs() > reportTimeout {
+	if s.present(now).Sub(g.viewedAt).Abs() > reportTimeout {
 		s.viewGroup(&scheduler.View{}, id, now)
 	}
 	return g.stamp
@@ -69,7 +69,7 @@ func (s *Store) Confirm(id forestall.GroupID, seen map[forestall.ResourceID]sche
 		return 0
 	}
 	for _, member := range g.members {
-		if r := s.resources[member]; r == nil || s.episodes[member] != nil || !r.renewScore(&s.models, now) {
+		if r := s.resources[member]; r == nil || s.episodes[member] != nil || !r.renewScore(&s.models, s.present(now)) {
 			return 0
 		}
 	}

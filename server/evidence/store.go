@@ -79,6 +79,7 @@ type Store struct {
 	falsePositives map[forestall.GroupID]*falsePositiveCounter
 	since          time.Time                      // of the first Tick
 	ticked         time.Time                      // time of the last Tick
+	reported       time.Time                      // time of the last report of any node; see present
 	scorers        map[string]*consolidate.Scorer // decoded scoring models by version
 	trails         map[forestall.ResourceID]trail
 	episodes       map[forestall.ResourceID][]*episode
@@ -252,7 +253,7 @@ func (s *Store) clear() {
 	s.trails = map[forestall.ResourceID]trail{}
 	s.parsed = map[string]*consolidate.Shadow{}
 	s.failedChecks = map[forestall.GroupID][]scheduler.TakeoverTarget{}
-	s.since, s.prerequisites = time.Time{}, nil
+	s.since, s.reported, s.prerequisites = time.Time{}, time.Time{}, nil
 }
 
 // Reset clears the store after a leadership change. Call Tick before the next Report,

@@ -29,6 +29,7 @@ func (s *Store) viewGroup(v *scheduler.View, group forestall.GroupID, now time.T
 	if g == nil {
 		return
 	}
+	now = s.present(now)
 	avoided := s.weightReductions(group, now)
 	anyChanged, allTimeless := false, true
 	for _, id := range g.members {

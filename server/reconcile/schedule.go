@@ -31,6 +31,8 @@ const (
 	halfPaceAbove = 256
 	// replansPerSecond lengthens that interval in a fleet of thousands, up to maxReplanQuiet.
 	replansPerSecond, maxReplanQuiet = 100, time.Minute
+	// maxPass bounds the changed groups in one pass, whose view and time would otherwise become stale.
+	maxPass = 8 * passSize
 	// confirmSize is the number of unchanged groups that one pass confirms besides.
 	confirmSize = 256
 	// awaitLate is how long planning waits for the late evidence of a group that shows no fault,
@@ -42,6 +44,7 @@ const (
 type schedule struct {
 	mark      fsm.Mark                   // state at the start of the last pass
 	due       []forestall.GroupID        // waiting for a pass
+	changed   []forestall.GroupID        // did not fit into the last pass
 	rotation  []forestall.GroupID        // not yet scored in this round of the fleet
 	fleetSize int                        // number of groups at the start of that round
 	watched   map[forestall.GroupID]bool // not quiet, so planned at every tick
@@ -92,13 +95,14 @@ func (l *Loop) Pass(ctx context.Context, now time.Time) (more bool) {
 	for _, id := range groups {
 		delete(q.quiet, id)
 	}
+	groups = l.takeChanged(append(groups, l.triage.due(now)...))
 	// Scheduled work gets a share of every pass, so that a stream of changes cannot starve it.
 	n := passSize
 	if len(groups) > 0 && q.fleetSize > passSize {
 		n = max(passSize/4, len(groups))
 	}
 	if l.triage.active(now) {
-		groups, n = append(groups, l.triage.due(now)...), min(n, maxWatched)
+		n = min(n, 2*passSize)
 	}
 	units := s.Units()
 	scheduled, unchanged := l.takeDue(n, len(groups) > 0, now.UTC())
@@ -110,7 +114,19 @@ func (l *Loop) Pass(ctx context.Context, now time.Time) (more bool) {
 		}
 	}
 	l.reconcile(ctx, sorted(groups), unchanged, now)
-	return len(q.due) > 0
+	return len(q.due)+len(q.changed) > 0
+}
+
+// takeChanged queues groups, and returns up to maxPass of the queue, in order of arrival.
+func (l *Loop) takeChanged(groups []forestall.GroupID) []forestall.GroupID {
+	q, listed := &l.schedule, map[forestall.GroupID]bool{}
+	groups = slices.DeleteFunc(append(q.changed, groups...), func(id forestall.GroupID) (repeated bool) {
+		repeated, listed[id] = listed[id], true
+		return repeated
+	})
+	n := min(len(groups), maxPass)
+	q.changed = slices.Clone(groups[n:])
+	return groups[:n]
 }
 
 // unchangedGroups lists the tracked groups that need no new score, with their observations.

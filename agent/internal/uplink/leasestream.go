@@ -30,6 +30,7 @@ type leaseStream struct {
 	mu           sync.Mutex // guards all below
 	link         *leaseLink
 	failedAt     map[string]time.Time // by server
+	session      uint64               // Servers.sessions at those times
 	patientUntil map[string]time.Time // by group; see patience
 }
 
@@ -91,6 +92,10 @@ func (s *leaseStream) noteResults(b *leaseBatch, sent time.Time) {
 func (s *leaseStream) enqueue(server string, req *forestallpb.RenewRequest) (_ *leaseLink, _ *leaseBatch, index int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if session := s.servers.sessions.Load(); session != s.session { // one of them may have become the leader
+		s.session = session
+		clear(s.failedAt)
+	}
 	if time.Since(s.failedAt[server]) < streamTimeout {
 		return nil, nil, 0
 	}

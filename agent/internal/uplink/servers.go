@@ -23,6 +23,7 @@ type Servers struct {
 	preferred atomic.Pointer[string]
 	skip      atomic.Int32  // servers, from the preferred one on, that have failed an epoch check
 	nodes     atomic.Uint32 // size of the cluster
+	sessions  atomic.Uint64 // report streams that a leader has accepted
 
 	open  context.Context // until Close
 	close context.CancelFunc

@@ -90,6 +90,7 @@ func (s *session) send(ctx context.Context) error {
 				}
 				s.cfg.Outbox.Wake() // for what the first report held back
 				s.up.Set(1)
+				s.cfg.Servers.sessions.Add(1)
 				s.cfg.Log.Info("reporting to the leader")
 			}
 			if stream := ack.GetCrossSiteStream(); stream != s.crossSiteStream {

@@ -49,6 +49,8 @@ type Hub struct {
 	// for lease renewals and failovers, and slows agents down through flow control.
 	ingesting chan struct{}
 
+	delay atomic.Pointer[context.Context] // see Delay
+
 	mu          sync.Mutex // guards all below
 	term        uint64     // current leader term; 0 on a follower
 	sessions    map[forestall.NodeID]*session
@@ -120,6 +122,17 @@ func (hub *Hub) Lead(term uint64) {
 	}
 }
 
+// maxDelay is shorter than the time for which an agent waits for its first acknowledgement.
+const maxDelay = 2 * time.Second
+
+// Delay makes new sessions wait until end is called. A new leader's first pass would otherwise compete
+// with all agents, whose evidence it rejects until that pass has listed their resources.
+func (hub *Hub) Delay() (end func()) {
+	ctx, end := context.WithTimeout(context.Background(), maxDelay)
+	hub.delay.Store(&ctx)
+	return end
+}
+
 // drop ends a session. The caller must hold mu.
 func (hub *Hub) drop(s *session) {
 	if hub.sessions[s.node] == s {
@@ -143,6 +156,9 @@ func (hub *Hub) Connected(n forestall.NodeID) bool {
 // Serve handles one agent's stream until it ends. node and key come from the certificate.
 // admit checks the hello message, and can reject the agent.
 func (hub *Hub) Serve(node forestall.NodeID, key string, s func() fsm.State, admit func(*forestallpb.Hello) error, stream forestallpb.AgentLink_ConnectServer) error {
+	if delay := hub.delay.Load(); delay != nil {
+		<-(*delay).Done()
+	}
 	first, err := stream.Recv()
 	if err != nil {
 		return err

@@ -87,10 +87,13 @@ func (m *Monitor) Run(ctx context.Context) error {
 // one core.
 const backgroundShare = 50
 
+// firstScanPerGroup leaves the first seconds of a large cluster's leader to the agents' reports.
+const firstScanPerGroup = 2 * time.Millisecond
+
 // watchAlerts updates alerts and gauges beside the reconcile loop, so that scanning the
 // fleet never delays a failover.
 func (m *Monitor) watchAlerts(ctx context.Context) {
-	for pause := reconcile.TickEvery; ; {
+	for pause := min(reconcile.TickEvery+time.Duration(m.cfg.State().GroupCount())*firstScanPerGroup, evidence.TTL); ; {
 		select {
 		case <-ctx.Done():
 			return
@@ -137,11 +140,12 @@ func (m *Monitor) scan(now time.Time) {
 		m.pendingSince = continueFiring(m.pendingSince, s.Alerts())
 	}
 	current, m.pendingSince = sustained(slices.Concat(current, servers.Alerts, m.cfg.Forecasts.Update(now)), m.pendingSince, now, m.cfg.Forecasts.Wait)
+	settled := time.Since(m.cfg.Since) >= resolveDelay && m.surveyed.latest.Load() != nil
 	current = append(current, m.surveyed.alerts()...)
 	current = append(current, m.cfg.Capacity()...)
 	select {
 	case <-m.results: // discard an older result that was not consumed
 	default:
 	}
-	m.results <- scanResult{current, time.Since(m.cfg.Since) >= resolveDelay, now} // never blocks, because this is the only sender
+	m.results <- scanResult{current, settled, now} // never blocks, because this is the only sender
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
 )
@@ -20,6 +21,9 @@ const (
 
 const (
 	surveyEvery = 5 * time.Second
+	// A survey rests for surveyRest after each surveyBatch groups that it had to evaluate. Most have
+	// changed just when the leader is busiest: after its election, and in a large outage.
+	surveyBatch, surveyRest, maxSurveyRests = 50, time.Second, 60
 	// unprotectedAfter gives a new or just moved group time to get its standby.
 	unprotectedAfter = 2 * time.Minute
 	// maxSurveyAlerts is the maximum number of protection alerts of each name, so that they
@@ -50,7 +54,7 @@ func (m *Monitor) survey(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case now := <-tick.C:
-			m.surveyed.latest.Store(new(s.pass(now.UTC())))
+			m.surveyed.latest.Store(new(s.pass(ctx, now.UTC())))
 			tick.Reset(min(max(surveyEvery, backgroundShare*time.Since(now)), 30*time.Second))
 		}
 	}
@@ -65,7 +69,7 @@ type surveyor struct {
 
 // pass checks the protection status of every group once, updates the metrics and returns the
 // alerts.
-func (s *surveyor) pass(now time.Time) (alerts []forestall.Alert) {
+func (s *surveyor) pass(ctx context.Context, now time.Time) (alerts []forestall.Alert) {
 	state := s.cfg.State()
 	survey := s.cfg.Status.Survey(state, s.cfg.Evidence, now)
 	counts := map[string]int{}
@@ -85,8 +89,19 @@ func (s *surveyor) pass(now time.Time) (alerts []forestall.Alert) {
 	}
 	previous := s.exposedSince
 	s.exposedSince = map[forestall.GroupID]time.Time{}
-	for g := range state.Groups() {
-		id, status := g.Spec.ID, survey.Of(g)
+	for _, id := range state.GroupIDs() {
+		if survey.Evaluated >= max(surveyBatch, state.GroupCount()/maxSurveyRests) {
+			if !backoff.Sleep(ctx, surveyRest) {
+				return s.surveyed.alerts()
+			}
+			state, now = s.cfg.State(), time.Now().UTC()
+			survey = s.cfg.Status.Survey(state, s.cfg.Evidence, now)
+		}
+		g, exists := state.Group(id)
+		if !exists {
+			continue
+		}
+		status := survey.Of(g)
 		p, since := status.Protection, previous[id]
 		delete(previous, id)
 		switch {

@@ -7,6 +7,7 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/rpc"
 	"github.com/forestall/forestall/server/internal/federation/sites"
+	"github.com/forestall/forestall/server/internal/groupstatus"
 	"github.com/forestall/forestall/server/scheduler"
 )
 
@@ -30,10 +31,18 @@ func (b *Backend) Protection() func(forestall.Group) forestall.Protection {
 	}
 }
 
+// surveyFor is how long one survey serves a request. After that, new reports would seem to be from its future.
+const surveyFor = 500 * time.Millisecond
+
 // GroupStates implements rpc.StateReporter.
 func (b *Backend) GroupStates() func(forestall.Group) (protection, config string) {
-	survey := b.replica.Status.Survey(b.raft.State(), b.evidence, time.Now().UTC())
+	var survey *groupstatus.Survey
+	var began time.Time
 	return func(g forestall.Group) (string, string) {
+		if time.Since(began) > surveyFor {
+			began = time.Now()
+			survey = b.replica.Status.Survey(b.raft.State(), b.evidence, began.UTC())
+		}
 		status := survey.Of(g)
 		return string(status.Protection.State), string(status.Config)
 	}

@@ -117,6 +117,9 @@ func (s *Survey) Of(g forestall.Group) Status {
 		return last.Status
 	}
 	s.Evaluated++
+	if current, exists := s.state.Group(id); exists { // the caller may have read another state
+		g = current
+	}
 	s.store.Extend(s.view, []forestall.GroupID{id}, s.now)
 	p, selfContained := s.planner.OwnProtection(g)
 	if next.Protection = p; p.State != forestall.Unprotected {

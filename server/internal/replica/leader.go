@@ -86,6 +86,8 @@ func (rep *Replica) leadOnce(ctx context.Context, term uint64, d Duties, kept *t
 	if d.Begin != nil {
 		d.Begin()
 	}
+	started := rep.Agents.Delay()
+	defer started()
 	rep.Agents.Lead(term)
 	defer func() {
 		rep.Agents.Lead(0)
@@ -123,7 +125,7 @@ func (rep *Replica) leadOnce(ctx context.Context, term uint64, d Duties, kept *t
 	g.Go(func() error { hosts.Run(ctx); return nil })
 	g.Go(func() error { rep.Mover().Run(ctx); return nil })
 	g.Go(func() error { return alerts.Run(ctx) })
-	g.Go(func() error { return rep.reconcileLoop(ctx, passes, lift) })
+	g.Go(func() error { return rep.reconcileLoop(ctx, passes, lift, started) })
 	g.Go(func() error { power.Run(ctx); return nil })
 	g.Go(func() error { watchdogs.Run(ctx); return nil })
 	g.Go(func() error { takeovers.Run(ctx); return nil })
@@ -145,8 +147,9 @@ const (
 	wakeBurst    = 32
 )
 
-// reconcileLoop runs reconcile passes. Hard faults and finished tasks wake it between ticks.
-func (rep *Replica) reconcileLoop(ctx context.Context, passes *reconcile.Loop, lift uint64) error {
+// reconcileLoop runs reconcile passes. Hard faults and finished tasks wake it between ticks. It calls
+// started after each pass.
+func (rep *Replica) reconcileLoop(ctx context.Context, passes *reconcile.Loop, lift uint64, started func()) error {
 	tick := time.NewTicker(reconcile.TickEvery)
 	defer tick.Stop()
 	wakes := rate.NewLimiter(1, wakeBurst)
@@ -161,7 +164,12 @@ func (rep *Replica) reconcileLoop(ctx context.Context, passes *reconcile.Loop, l
 		}
 		more := passes.Pass(ctx, now)
 		rep.metrics.passDuration.Observe(time.Since(now).Seconds())
-		if more {
+		if started(); more {
+			select {
+			case <-tick.C: // a stream of changes must not end the periodic work
+				passes.Tick()
+			default:
+			}
 			continue
 		}
 		select {
