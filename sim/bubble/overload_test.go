@@ -37,15 +37,15 @@ func defaultLeasePair(t *testing.T) (*Cluster, func(time.Duration)) {
 	}
 }
 
-func TestRoutersSendNoLeaseRequestsWhileAgentsReport(t *testing.T) {
+func TestQuietClusterMakesNoLeaseCalls(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c, serves := defaultLeasePair(t)
 		const renewals = `forestall_api_requests_total{code="OK",method="AgentLink/Renew"`
 		before := metric(c, c.Leader(), renewals)
 		serves(time.Minute)
-		if n := metric(c, c.Leader(), renewals) - before; n < 89 || n > 121 {
-			t.Errorf("%v lease requests in a minute, want only the writer's 90 to 120", n)
+		if n := metric(c, c.Leader(), renewals) - before; n != 0 {
+			t.Errorf("%v calls of Renew in a minute, although the streams carry renewals and epoch checks", n)
 		}
 	})
 }

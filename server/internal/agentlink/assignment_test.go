@@ -31,7 +31,7 @@ func fleetNode(i int) forestall.Node {
 	return forestall.Node{ID: forestall.NodeID(id), Environment: []forestall.EnvironmentID{"east", "west"}[i%2], Address: "10.0.0.1", Slots: 4, InstanceID: id}
 }
 
-func newAssignedFleet(tb testing.TB, n int) *assignedFleet {
+func newAssignedFleet(tb testing.TB, n int, edits ...func(*forestall.GroupSpec)) *assignedFleet {
 	seen, err := evidence.NewStore(prometheus.NewRegistry())
 	if err != nil {
 		tb.Fatal(err)
@@ -43,6 +43,9 @@ func newAssignedFleet(tb testing.TB, n int) *assignedFleet {
 	for i := range n {
 		spec := statetest.Base()[3].(fsm.PutGroup).Spec
 		spec.ID, spec.Listen = forestall.GroupID(fmt.Sprintf("g%d", i)), &forestall.ListenSpec{Address: fmt.Sprintf("127.0.0.1:%d", 10000+i)}
+		for _, edit := range edits {
+			edit(&spec)
+		}
 		f.commit(fsm.PutGroup{Spec: spec})
 		for k := range 2 {
 			g, _ := f.state.Group(spec.ID)

@@ -124,7 +124,7 @@ func (noListener) Foretold(time.Duration)     {}
 
 func TestLargeOutagePostponesThePlansOfServingGroupsForALimitedTime(t *testing.T) {
 	for down, wait := range map[int]time.Duration{32: 0, 33: 30 * time.Second} {
-		f := newAssignedFleet(t, 40)
+		f := newAssignedFleet(t, 40, func(s *forestall.GroupSpec) { s.Driver = "process" })
 		loop := f.loop(statetest.Noon.Add(-time.Hour))
 		fail := func(id string) {
 			r, _ := f.state.Resource(forestall.ResourceID(id))

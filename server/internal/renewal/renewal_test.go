@@ -61,6 +61,11 @@ func TestIsolatedLeaderRenewsNoLease(t *testing.T) {
 				t.Errorf("while it leads: %v", err)
 			}
 			network.Isolate(id)
+			wg.Go(func() {
+				if _, err := new(sharedReads).read(ctx, n); err == nil {
+					t.Error("the isolated leader passed the check for routine renewals")
+				}
+			})
 			if err := ask(); err == nil || strings.Contains(err.Error(), read) {
 				t.Errorf("the isolated leader still responded: %v", err)
 			}
