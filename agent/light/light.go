@@ -9,14 +9,15 @@ package light
 import (
 	"context"
 	"log/slog"
+	"net"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 
-	"github.com/forestall/forestall/agent"
 	"github.com/forestall/forestall/agent/act"
+	"github.com/forestall/forestall/agent/guardian"
 	"github.com/forestall/forestall/agent/internal/assignment"
 	"github.com/forestall/forestall/agent/internal/conns"
 	"github.com/forestall/forestall/agent/internal/datadir"
@@ -28,20 +29,36 @@ import (
 	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/internal/version"
+	"github.com/forestall/forestall/probes"
 )
 
 // Config configures a light agent.
 type Config struct {
-	agent.Config
-	// Parts supplies Drivers, Probes, Dial and Clock. Only the verdict of a passed probe is used.
-	Parts agent.Parts
-	Tape  *Tape
+	// The first fields are those of agent.Config and agent.Parts.
+	Node                              forestall.NodeID
+	Address, Peer, DataDir, JoinToken string
+	Servers                           []string
+	Slots                             int
+	Drivers                           map[string]drivers.Driver
+	Probes                            map[string]probes.Probe // of a result that passes, only the verdict is used
+	Dial                              func(ctx context.Context, address string) (net.Conn, error)
+	Clock                             func() guardian.Clock
+
+	Tape *Tape
 	// Router receives the routes. HasClient reports whether one of them is in use.
-	Router    agent.Router
+	Router    Router
 	HasClient func(forestall.Route) bool
 	// Stop stops a writer whose lease has ended.
 	Stop func(context.Context, forestall.ResourceID) error
+}
+
+// Router holds the routes of a light agent.
+type Router interface {
+	Apply(context.Context, forestall.Route) error
+	Status() []forestall.RouterStatus
+	StatusOf(forestall.GroupID) (forestall.RouterStatus, bool)
 }
 
 // reportDelay separates the periodic report from the replay, as it does from a real agent's samples.
@@ -56,14 +73,14 @@ func Run(ctx context.Context, cfg Config) error {
 	defer dir.Close()
 	log, metrics := slog.New(slog.DiscardHandler), prometheus.NewRegistry()
 	self, keeper, err := identity.Establish(ctx, dir, identity.Config{
-		Node: cfg.Node, Address: cfg.Address, Slots: cfg.Slots, Servers: cfg.Servers, Dial: cfg.Parts.Dial, Log: log,
+		Node: cfg.Node, Address: cfg.Address, Slots: cfg.Slots, Servers: cfg.Servers, Dial: cfg.Dial, Log: log,
 		Token: func() (string, error) { return cfg.JoinToken, nil },
 	})
 	if err != nil {
 		return err
 	}
 	servers := uplink.NewServers(func() []string { return cfg.Servers }, func(address string) (*grpc.ClientConn, error) {
-		return conns.ConnectWith(address, keeper.Credentials(), cfg.Parts.Dial)
+		return conns.ConnectWith(address, keeper.Credentials(), cfg.Dial)
 	})
 	defer servers.Close()
 	client := uplink.NewLeaseClient(servers, func(forestall.GroupID) bool { return false }, self.InstanceID)
@@ -75,16 +92,16 @@ func Run(ctx context.Context, cfg Config) error {
 	n.current.Store(n.assignments.Current())
 	n.usage.RequestReport = n.outbox.Wake
 	n.routes = traffic.Reporter{Usage: &n.usage, Status: n.routeStatus}
-	n.epochs = lease.NewValidEpochs(client.AskOne, noPeers{}.ask, cfg.Parts.Clock, log)
+	n.epochs = lease.NewValidEpochs(client.AskOne, noPeers{}.ask, cfg.Clock, log)
 	n.epochs.OnDemand(n.usage.InUse)
 	leases := lease.New(n.guard, n.guard.timed(client.Renew), noPeers{}, log, nil)
 	if n.runner, err = act.New(act.Config{
-		Node: cfg.Node, Host: cfg.Address, Drivers: cfg.Parts.Drivers, Guardian: n.guard, Leases: leases, Dir: dir.Root(), Dirs: dir.Resource,
+		Node: cfg.Node, Host: cfg.Address, Drivers: cfg.Drivers, Guardian: n.guard, Leases: leases, Dir: dir.Root(), Dirs: dir.Resource,
 		Progress: n.onTaskUpdate, Log: log, Metrics: metrics,
 	}); err != nil {
 		return err
 	}
-	checks := takeover.New(takeover.Config{Node: cfg.Node, Host: cfg.Address, Drivers: cfg.Parts.Drivers, Dir: dir.Resource, Usable: n.runner.Usable, Report: n.outbox.AddTask})
+	checks := takeover.New(takeover.Config{Node: cfg.Node, Host: cfg.Address, Drivers: cfg.Drivers, Dir: dir.Resource, Usable: n.runner.Usable, Report: n.outbox.AddTask})
 	link := uplink.New(uplink.Config{
 		Servers: servers, Outbox: n.outbox, Origin: n.origin.Add(reportDelay), Log: log, Metrics: metrics,
 		Hello:          func(context.Context) *forestallpb.Hello { return n.hello(self) },

@@ -18,7 +18,6 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/probes"
-	"github.com/forestall/forestall/routing"
 )
 
 // node applies the assignments of a light agent, and replays the tape for their resources.
@@ -131,12 +130,11 @@ func (n *node) apply(ctx context.Context, m *forestallpb.Assignment) error {
 }
 
 func (n *node) routeStatus(groups map[forestall.GroupID]bool) (all []forestall.RouterStatus) {
-	router, onDemand := n.cfg.Router.(routing.OnDemandSink)
-	if groups == nil || !onDemand {
+	if groups == nil {
 		return n.cfg.Router.Status()
 	}
 	for id := range groups {
-		if st, routed := router.StatusOf(id); routed {
+		if st, routed := n.cfg.Router.StatusOf(id); routed {
 			all = append(all, st)
 		}
 	}
@@ -163,7 +161,7 @@ func (n *node) check(ctx context.Context, r *resource, now time.Time) bool {
 	if !r.Own {
 		return false
 	}
-	seen, err := n.cfg.Parts.Drivers[r.Spec.Driver].Monitor(ctx, r.Ref(n.dir, n.cfg.Address))
+	seen, err := n.cfg.Drivers[r.Spec.Driver].Monitor(ctx, r.Ref(n.dir, n.cfg.Address))
 	if err != nil {
 		seen = forestall.Observed{Running: "unknown", ReadyWhy: err.Error()}
 	}
@@ -185,7 +183,7 @@ func (n *node) replay(ctx context.Context, frame int) {
 		for i := range r.probes {
 			now = now.Add(time.Microsecond) // real probes share no timestamp
 			p := &r.probes[i]
-			if result := n.cfg.Parts.Probes[p.Type](ctx, probes.Target{Resource: r.Resource.ID}); result.Verdict != probes.Pass {
+			if result := n.cfg.Probes[p.Type](ctx, probes.Target{Resource: r.Resource.ID}); result.Verdict != probes.Pass {
 				n.reportFailure(r, *p, result, now)
 				continue
 			}

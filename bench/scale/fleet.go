@@ -26,9 +26,10 @@ const patience = 5 * time.Minute
 // fleet is a running cluster with its agents.
 type fleet struct {
 	options
-	size    int
-	results *table
-	unsafe  error // see reportFenced
+	size      int
+	results   *table
+	leaderCPU float64 // cores in the steady state
+	unsafe    error   // see reportFenced
 
 	cluster   *localcluster.Cluster
 	metricsOf map[string]string // address by server ID

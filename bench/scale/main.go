@@ -91,7 +91,7 @@ func runSize(ctx context.Context, o options, size int, results *table) error {
 	case o.soak > 0:
 		steps = append(steps, f.runSoak)
 	case o.faults > 0:
-		steps = append(steps, f.measureFaults, f.measureRoutes, f.measureOverload, f.measureLeaderChange, f.measureMassFailure)
+		steps = append(steps, f.measureFaults, f.measureRoutes, f.measureOverload, f.measureStarvedLeader, f.measureLeaderChange, f.measureMassFailure)
 	}
 	for _, step := range steps {
 		if err := step(ctx); err != nil {

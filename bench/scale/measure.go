@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
@@ -72,7 +74,7 @@ func (f *fleet) measureRoutes(ctx context.Context) error {
 	return nil
 }
 
-// measureOverload floods the API with expensive reads for three lease periods, while
+// measureOverload floods the API with expensive reads for 12 s, while
 // watchers do not read their streams.
 func (f *fleet) measureOverload(ctx context.Context) error {
 	f.reportFenced("steady state, crashes and route changes")
@@ -99,6 +101,27 @@ func (f *fleet) measureOverload(ctx context.Context) error {
 	clients.Wait()
 	f.results.add("read flood: lists served", "%d", served.Load())
 	f.reportFenced("read flood")
+	return f.untilSettled(ctx)
+}
+
+// measureStarvedLeader takes the cluster past its capacity. For two lease periods, the leader gets at
+// most half of the CPU time that it used in the steady state.
+func (f *fleet) measureStarvedLeader(ctx context.Context) error {
+	const period, lasts = 100 * time.Millisecond, 30 * time.Second
+	leader, err := f.leader(ctx)
+	if err != nil {
+		return err
+	}
+	server, runs := f.cluster.Server(leader), time.Duration(f.leaderCPU/2/float64(runtime.NumCPU())*float64(period))
+	for began := time.Now(); time.Since(began) < lasts && err == nil; {
+		err = errors.Join(server.Signal(syscall.SIGSTOP), sleep(ctx, period-runs), server.Signal(syscall.SIGCONT), sleep(ctx, runs))
+	}
+	if err == nil {
+		err = sleep(ctx, warmUp)
+	}
+	if f.reportFenced("leader starved"); err != nil {
+		return err
+	}
 	return f.untilSettled(ctx)
 }
 

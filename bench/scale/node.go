@@ -86,7 +86,10 @@ func (n *node) start(d *driver, tape *light.Tape) {
 	if tape != nil {
 		parts.Probes["tcp"] = d.verdict
 		run = func() error {
-			return light.Run(ctx, light.Config{Config: n.cfg, Parts: parts, Tape: tape, Router: n, HasClient: n.hasClient, Stop: d.expire})
+			return light.Run(ctx, light.Config{
+				Node: n.cfg.Node, Address: n.cfg.Address, Peer: n.cfg.Peer, DataDir: n.cfg.DataDir, JoinToken: n.cfg.JoinToken, Servers: n.cfg.Servers, Slots: n.cfg.Slots,
+				Drivers: parts.Drivers, Probes: parts.Probes, Dial: parts.Dial, Clock: clock, Tape: tape, Router: n, HasClient: n.hasClient, Stop: d.expire,
+			})
 		}
 	}
 	go func() {

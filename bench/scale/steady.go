@@ -71,6 +71,7 @@ func (f *fleet) measureSteadyState(ctx context.Context) error {
 	seconds := after.at.Sub(before.at).Seconds()
 	rate := func(name string) float64 { return (after.leader.sum(name) - before.leader.sum(name)) / seconds }
 	mean := func(s sample, name string) float64 { return (s.followers[0].sum(name) + s.followers[1].sum(name)) / 2 }
+	f.leaderCPU = rate(cpu)
 	f.results.add("leader: CPU, memory (RSS)", "%.3f cores, %.0f MB", rate(cpu), after.leader.sum(memory)/1e6)
 	f.results.add("follower: CPU, memory (RSS)", "%.3f cores, %.0f MB", (mean(after, cpu)-mean(before, cpu))/seconds, mean(after, memory)/1e6)
 	f.results.add("CPU of all agents: real, light", "%.2f, %.2f cores", (after.realCPU-before.realCPU).Seconds()/seconds, (after.lightCPU-before.lightCPU).Seconds()/seconds)

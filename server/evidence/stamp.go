@@ -30,7 +30,7 @@ func (s *Store) restamp(g *group, r *resource, seen *scheduler.Observation, now 
 	// An age counts only while it is far from any timeout.
 	uncritical := func(t time.Time) bool { return now.Sub(t) <= TTL-time.Second || now.Sub(t) > dropAfter }
 	timeless = len(seen.FailingFrom) == 0 && seen.Running != "unknown" && !s.node(r.owner).notReporting(now) &&
-		now.Sub(r.elevatedAt) > dropAfter && (seen.Ready || now.Sub(seen.ReadyAt) > dropAfter) && uncritical(score.At) && uncritical(flush.At)
+		now.Sub(r.elevatedAt) > dropAfter && (seen.Ready || now.Sub(seen.ReadyAt) > dropAfter) && uncritical(score.At) && uncritical(flush.At) && !flush.Stalled
 	next := &s.scratch
 	*next = stampedView{*seen, r.observed.Config, permille(score.Percent), score.Cause, flush, r.observed.Epoch}
 	next.seen.At, next.seen.ReadyAt, next.flush.At, next.seen.Probed, next.seen.Passed = time.Time{}, time.Time{}, time.Time{}, 0, 0

@@ -42,6 +42,7 @@ func TestQuietClusterMakesNoLeaseCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, serves := defaultLeasePair(t)
 		const renewals = `forestall_api_requests_total{code="OK",method="AgentLink/Renew"`
+		serves(5 * time.Second) // each router asks once for its first client
 		before := metric(c, c.Leader(), renewals)
 		serves(time.Minute)
 		if n := metric(c, c.Leader(), renewals) - before; n != 0 {

@@ -145,3 +145,8 @@ func (l live) Status() rpc.Status {
 	}
 	return s
 }
+
+// KeepLeases implements rpc.LeaseBackend. It ends the stream, so that agents call Renew.
+func (*Backend) KeepLeases(forestall.NodeID, forestallpb.AgentLink_KeepLeasesServer) error {
+	return nil
+}

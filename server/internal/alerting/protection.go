@@ -55,7 +55,7 @@ func (m *Monitor) survey(ctx context.Context) error {
 			return nil
 		case now := <-tick.C:
 			m.surveyed.latest.Store(new(s.pass(ctx, now.UTC())))
-			tick.Reset(min(max(surveyEvery, backgroundShare*time.Since(now)), 30*time.Second))
+			tick.Reset(min(max(surveyEvery, backgroundShare*(time.Since(now)-s.rested)), 30*time.Second))
 		}
 	}
 }
@@ -65,6 +65,7 @@ type surveyor struct {
 	// exposedSince records since when each group has been unprotected, as of the last check. It
 	// is the zero time for a protected group.
 	exposedSince map[forestall.GroupID]time.Time
+	rested       time.Duration // in the last check
 }
 
 // pass checks the protection status of every group once, updates the metrics and returns the
@@ -88,13 +89,13 @@ func (s *surveyor) pass(ctx context.Context, now time.Time) (alerts []forestall.
 		}
 	}
 	previous := s.exposedSince
-	s.exposedSince = map[forestall.GroupID]time.Time{}
+	s.exposedSince, s.rested = map[forestall.GroupID]time.Time{}, 0
 	for _, id := range state.GroupIDs() {
 		if survey.Evaluated >= max(surveyBatch, state.GroupCount()/maxSurveyRests) {
 			if !backoff.Sleep(ctx, surveyRest) {
 				return s.surveyed.alerts()
 			}
-			state, now = s.cfg.State(), time.Now().UTC()
+			state, now, s.rested = s.cfg.State(), time.Now().UTC(), s.rested+surveyRest
 			survey = s.cfg.Status.Survey(state, s.cfg.Evidence, now)
 		}
 		g, exists := state.Group(id)

@@ -16,7 +16,7 @@ import (
 )
 
 // routineChecksPerSecond bounds the leadership checks for all routine renewals and epoch checks.
-// The wait stays below the time after which an agent with a 1 s lease asks the other servers.
+// The wait stays below the time after which an agent with a 2 s lease asks the other servers.
 const routineChecksPerSecond = 20
 
 // Keep serves a node's stream of routine renewals. It only grants: the agent learns any other
