@@ -247,6 +247,7 @@ func (a *Agent) run(ctx context.Context) error {
 	a.restarter = a.newRestarter()
 	clock := a.parts.clock()
 	leases.WatchClock(clock)
+	leases.AllowSlowLeader(leaseClient.Patience)
 	a.validEpochs = lease.NewValidEpochs(leaseClient.AskOne, peerClient.CheckEpoch, clock, a.log)
 	a.validEpochs.OnDemand(a.usage.InUse)
 	a.validEpochs.Set(a.assignments.Current().LeasedEpochs())

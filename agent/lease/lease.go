@@ -82,7 +82,8 @@ type Keeper struct {
 	origin   time.Time   // see nextRenewal
 	shared   func() bool // see Import; nil in the agent
 
-	clock     func() guardian.Clock // see WatchClock; may be nil
+	patience  func(forestall.GroupID) time.Duration // see AllowSlowLeader; may be nil
+	clock     func() guardian.Clock                 // see WatchClock; may be nil
 	lastClock guardian.Clock
 
 	mu              sync.Mutex // guards the maps below and their values
@@ -124,6 +125,12 @@ func New(g Guardian, renew Renew, peers Peers, log *slog.Logger, metrics prometh
 		metrics.MustRegister(k.requests)
 	}
 	return k
+}
+
+// AllowSlowLeader lets a renewal wait for as long as patience returns, if that exceeds its timeout.
+// Peer grants are requested meanwhile. Call it before Run.
+func (k *Keeper) AllowSlowLeader(patience func(forestall.GroupID) time.Duration) {
+	k.patience = patience
 }
 
 // Hold acquires the lease of epoch for resource, and keeps renewing it until Drop. If
@@ -261,7 +268,11 @@ func (k *Keeper) forget(l *lease) {
 
 // request takes a ticket, sends one request, and passes a grant to the guardian.
 func (k *Keeper) request(ctx context.Context, group forestall.GroupID, s State, holds bool) (a Answer, err error) {
-	ctx, cancel := context.WithTimeout(ctx, s.Timeout())
+	timeout := s.Timeout()
+	if holds && k.patience != nil {
+		timeout = max(timeout, k.patience(group))
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	ticket, err := k.guardian.Ticket(ctx, group)
 	if err != nil {

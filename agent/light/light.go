@@ -95,6 +95,7 @@ func Run(ctx context.Context, cfg Config) error {
 	n.epochs = lease.NewValidEpochs(client.AskOne, noPeers{}.ask, cfg.Clock, log)
 	n.epochs.OnDemand(n.usage.InUse)
 	leases := lease.New(n.guard, n.guard.timed(client.Renew), noPeers{}, log, nil)
+	leases.AllowSlowLeader(client.Patience)
 	if n.runner, err = act.New(act.Config{
 		Node: cfg.Node, Host: cfg.Address, Drivers: cfg.Drivers, Guardian: n.guard, Leases: leases, Dir: dir.Root(), Dirs: dir.Resource,
 		Progress: n.onTaskUpdate, Log: log, Metrics: metrics,

@@ -38,6 +38,11 @@ func (c *LeaseClient) Renew(ctx context.Context, group forestall.GroupID, resour
 	return c.askHedged(ctx, &forestallpb.RenewRequest{Group: string(group), Resource: string(resource), Epoch: epoch, Revision: revision, Holds: holds, BootId: c.bootID})
 }
 
+// Patience is for lease.Keeper.AllowSlowLeader.
+func (c *LeaseClient) Patience(group forestall.GroupID) time.Duration {
+	return c.routine.patience(string(group))
+}
+
 // RenewWatchdog sends a self-fencing request to the leader.
 func (c *LeaseClient) RenewWatchdog(ctx context.Context, req *forestallpb.WatchdogRequest) (*forestallpb.WatchdogResponse, error) {
 	r := c.firstResponse(ctx, &forestallpb.RenewRequest{Watchdog: req, BootId: c.bootID})
@@ -74,29 +79,45 @@ func (c *LeaseClient) askHedged(ctx context.Context, req *forestallpb.RenewReque
 
 func (c *LeaseClient) firstResponse(ctx context.Context, req *forestallpb.RenewRequest) response {
 	req.CrossSite = c.crossSite(forestall.GroupID(req.GetGroup()))
-	servers := c.servers.list()
-	first := c.servers.first(servers)
+	leader := c.servers.leader()
 	hedgeDelay := time.Second / hedgeDivisor
 	if end, ok := ctx.Deadline(); ok {
 		hedgeDelay = time.Until(end) / hedgeDivisor
 	}
 	hedgeAt := time.Now().Add(hedgeDelay)
+	var streamed streamedRenewal
 	if req.GetHolds() && !req.GetCrossSite() {
-		m, err := c.routine.renew(ctx, first, req, max(hedgeDelay, c.routine.patience(req.GetGroup())))
-		if m.GetGranted() {
-			return decodeResponse(m, first)
+		streamed = c.routine.submit(leader, req)
+		alone, cancel := context.WithTimeout(ctx, max(hedgeDelay, c.routine.patience(req.GetGroup())))
+		m, err := streamed(alone)
+		if cancel(); m.GetGranted() {
+			return decodeResponse(m, leader)
 		}
-		if err != nil && c.routine.patience(req.GetGroup()) > 0 {
+		if err != nil && (ctx.Err() != nil || c.routine.patience(req.GetGroup()) > 0) {
 			return response{err: err}
 		}
 	}
+	return c.callRenew(ctx, req, hedgeAt, streamed)
+}
+
+// callRenew asks the preferred server, and the others after a failure or at hedgeAt. streamed may be nil.
+func (c *LeaseClient) callRenew(ctx context.Context, req *forestallpb.RenewRequest, hedgeAt time.Time, streamed streamedRenewal) response {
+	servers := c.servers.list()
+	first := c.servers.first(servers)
 	timer := time.NewTimer(time.Until(hedgeAt))
 	defer timer.Stop()
 	ctx, cancel := context.WithCancel(ctx)
-	responses := make(chan response, len(servers))
+	responses := make(chan response, len(servers)+1)
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
+	if streamed != nil { // a slow leader still responds there first
+		wg.Go(func() {
+			if m, _ := streamed(ctx); m.GetGranted() {
+				responses <- decodeResponse(m, first)
+			}
+		})
+	}
 	ask := func(server string) { wg.Go(func() { responses <- c.ask(ctx, server, req) }) }
 	ask(first)
 	inFlight, othersUnasked := 1, true

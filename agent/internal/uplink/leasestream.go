@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"math/rand/v2"
 	"sync"
 	"time"
 
@@ -18,7 +17,7 @@ const (
 	gatherFor = 5 * time.Millisecond
 	// streamTimeout ends a stream without a response. It is also the pause before a server whose
 	// stream failed is tried again; that may be a follower, or run an earlier release.
-	streamTimeout = 5 * time.Second
+	streamTimeout = 10 * time.Second
 )
 
 // leaseStream sends a node's routine renewals to the leader in one message. It has at most one
@@ -30,7 +29,7 @@ type leaseStream struct {
 	mu           sync.Mutex // guards all below
 	link         *leaseLink
 	failedAt     map[string]time.Time // by server
-	session      uint64               // Servers.sessions at those times
+	session      *string              // Servers.session at those times
 	patientUntil map[string]time.Time // by group; see patience
 }
 
@@ -51,48 +50,49 @@ type leaseBatch struct {
 
 var errNoStream = fmt.Errorf("%w: the leader is not renewing this node's leases", forestall.ErrUnavailable)
 
-// renew returns the leader's result for req, or an error if there is none within wait. Unless the
-// result is a grant, the caller must use Renew.
-func (s *leaseStream) renew(ctx context.Context, server string, req *forestallpb.RenewRequest, wait time.Duration) (*forestallpb.RenewResponse, error) {
+// streamedRenewal waits for the leader's response, and may be called again after its context has
+// ended. Unless the response is a grant, the caller must use Renew.
+type streamedRenewal func(context.Context) (*forestallpb.RenewResponse, error)
+
+// submit queues req for the next message.
+func (s *leaseStream) submit(server string, req *forestallpb.RenewRequest) streamedRenewal {
 	link, b, i := s.enqueue(server, req)
-	if link == nil {
+	return func(ctx context.Context) (*forestallpb.RenewResponse, error) {
+		if link != nil {
+			select {
+			case <-b.done:
+				return b.results[i], nil
+			case <-link.ctx.Done():
+			case <-ctx.Done():
+			}
+		}
 		return nil, errNoStream
 	}
-	timeout := time.NewTimer(wait)
-	defer timeout.Stop()
-	select {
-	case <-b.done:
-		return b.results[i], nil
-	case <-timeout.C:
-	case <-link.ctx.Done():
-	case <-ctx.Done():
-	}
-	return nil, errNoStream
 }
 
 // patience returns how much longer a group's renewals should use only the stream. If thousands of nodes asked
 // every server as soon as the leader is slow or lost, they would prevent its recovery. The patience
-// grows with the cluster, but ends when half of the lease has passed.
+// grows with the cluster, but ends half a lease after the leader's last response.
 func (s *leaseStream) patience(group string) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return time.Until(s.patientUntil[group])
 }
 
-func (s *leaseStream) noteResults(b *leaseBatch, sent time.Time) {
-	patience := 3*s.servers.spread()/2 + rand.N(s.servers.spread()+1)
+func (s *leaseStream) noteResults(b *leaseBatch) {
+	now, patience := time.Now(), 3*s.servers.spread()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	maps.DeleteFunc(s.patientUntil, func(_ string, until time.Time) bool { return until.Before(sent) })
+	maps.DeleteFunc(s.patientUntil, func(_ string, until time.Time) bool { return until.Before(now) })
 	for i, req := range b.request.GetRenewals() {
-		s.patientUntil[req.GetGroup()] = sent.Add(min(patience, b.results[i].GetTtl().AsDuration()/2))
+		s.patientUntil[req.GetGroup()] = now.Add(min(patience, b.results[i].GetTtl().AsDuration()/2))
 	}
 }
 
 func (s *leaseStream) enqueue(server string, req *forestallpb.RenewRequest) (_ *leaseLink, _ *leaseBatch, index int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if session := s.servers.sessions.Load(); session != s.session { // one of them may have become the leader
+	if session := s.servers.session.Load(); session != s.session { // one of them may have become the leader
 		s.session = session
 		clear(s.failedAt)
 	}
@@ -148,7 +148,6 @@ func (s *leaseStream) exchange(link *leaseLink) error {
 		b := link.next
 		link.next = nil
 		s.mu.Unlock()
-		sent := time.Now()
 		if err := stream.Send(&b.request); err != nil {
 			return err
 		}
@@ -159,7 +158,7 @@ func (s *leaseStream) exchange(link *leaseLink) error {
 		if b.results = m.GetResults(); len(b.results) != len(b.request.GetRenewals()) {
 			return errors.New("the response does not have one result for each lease")
 		}
-		s.noteResults(b, sent)
+		s.noteResults(b)
 		close(b.done)
 		silence.Reset(streamTimeout)
 	}

@@ -27,6 +27,7 @@ const testLease = 12 * time.Second
 type grantor struct {
 	forestallpb.UnimplementedAgentLinkServer
 	released               bool // it lacks KeepLeases
+	overloaded             bool // calls of Renew time out
 	messages, calls, delay atomic.Int64
 }
 
@@ -34,8 +35,11 @@ func grant(r *forestallpb.RenewRequest) *forestallpb.RenewResponse {
 	return &forestallpb.RenewResponse{Granted: r.GetGroup() != "refused", Reason: r.GetGroup(), Ttl: durationpb.New(testLease), Revision: uint64(time.Now().UnixNano())}
 }
 
-func (g *grantor) Renew(_ context.Context, r *forestallpb.RenewRequest) (*forestallpb.RenewResponse, error) {
-	g.calls.Add(1)
+func (g *grantor) Renew(ctx context.Context, r *forestallpb.RenewRequest) (*forestallpb.RenewResponse, error) {
+	if g.calls.Add(1); g.overloaded {
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
 	return grant(r), nil
 }
 
@@ -73,7 +77,7 @@ func (g *grantor) renewer(t *testing.T, nodes uint32) func(group string) lease.A
 	servers.nodes.Store(nodes)
 	client := NewLeaseClient(servers, func(forestall.GroupID) bool { return false }, "")
 	return func(group string) lease.Answer {
-		ctx, cancel := context.WithTimeout(t.Context(), lease.State{TTL: testLease}.Timeout())
+		ctx, cancel := context.WithTimeout(t.Context(), max(lease.State{TTL: testLease}.Timeout(), client.Patience(forestall.GroupID(group))))
 		defer cancel()
 		sent := time.Now()
 		a, err := client.Renew(ctx, forestall.GroupID(group), "r", 1, 0, true)
@@ -136,4 +140,16 @@ func TestLargeClusterSparesASlowLeaderForAtMostHalfALease(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestSlowGrantsKeepALeaseInALargeCluster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := &grantor{overloaded: true}
+		renew := g.renewer(t, 1000)
+		for _, delay := range []time.Duration{1500 * time.Millisecond, 5 * time.Second, 5 * time.Second} {
+			if g.delay.Store(int64(delay)); !renew("db").Granted {
+				t.Errorf("the grant after %s was discarded", delay)
+			}
+		}
+	})
 }

@@ -21,9 +21,9 @@ type Servers struct {
 	pool      conns.Pool[string]
 	list      func() []string // never empty
 	preferred atomic.Pointer[string]
-	skip      atomic.Int32  // servers, from the preferred one on, that have failed an epoch check
-	nodes     atomic.Uint32 // size of the cluster
-	sessions  atomic.Uint64 // report streams that a leader has accepted
+	skip      atomic.Int32           // servers, from the preferred one on, that have failed an epoch check
+	nodes     atomic.Uint32          // size of the cluster
+	session   atomic.Pointer[string] // the server of the accepted report stream, or nil; each stream has its own pointer
 
 	open  context.Context // until Close
 	close context.CancelFunc
@@ -54,6 +54,15 @@ func (s *Servers) first(servers []string) string {
 		return *server
 	}
 	return servers[0]
+}
+
+// leader returns the server that most likely leads. Unlike first, it ignores a follower that has
+// forwarded a request while reports still reach the leader.
+func (s *Servers) leader() string {
+	if server := s.session.Load(); server != nil {
+		return *server
+	}
+	return s.first(s.list())
 }
 
 // prefer records that a server has responded. Only the leader acknowledges reports, so

@@ -69,7 +69,8 @@ func (s *session) send(ctx context.Context) error {
 	ticks := pace.New(s.cfg.Origin, cmp.Or(s.cfg.ReportEvery, reportEvery))
 	defer ticks.Stop()
 	var seq, acked uint64
-	lastAck := time.Now()
+	// A reconnect would only add to the work of a leader that has been slow, as a new one may be.
+	lastAck, slowest := time.Now(), s.cfg.Servers.spread()
 	for {
 		// While too many reports are unacknowledged, send only periodic ones. Urgent updates
 		// accumulate in the outbox until the next report.
@@ -83,6 +84,7 @@ func (s *session) send(ctx context.Context) error {
 		case ack := <-s.acks:
 			s.cfg.Servers.prefer(s.address)
 			s.cfg.Servers.nodes.Store(ack.GetNodes())
+			slowest = max(slowest*9/10, time.Since(lastAck))
 			lastAck, acked = time.Now(), ack.GetSeq()
 			if !s.reported {
 				if s.reported, s.format = true, heartbeat.Full; ack.GetIncremental() {
@@ -90,7 +92,7 @@ func (s *session) send(ctx context.Context) error {
 				}
 				s.cfg.Outbox.Wake() // for what the first report held back
 				s.up.Set(1)
-				s.cfg.Servers.sessions.Add(1)
+				s.cfg.Servers.session.Store(new(s.address))
 				s.cfg.Log.Info("reporting to the leader")
 			}
 			if stream := ack.GetCrossSiteStream(); stream != s.crossSiteStream {
@@ -107,7 +109,7 @@ func (s *session) send(ctx context.Context) error {
 		case <-ticks.C:
 			ticks.Rearm()
 		}
-		if seq > acked && time.Since(lastAck) > ackTimeout+s.cfg.Servers.spread() {
+		if spread := s.cfg.Servers.spread(); seq > acked && time.Since(lastAck) > ackTimeout+spread+3*min(slowest, spread) {
 			return fmt.Errorf("%w: report %d was not acknowledged within %v", errNoResponse, acked+1, time.Since(lastAck).Round(time.Millisecond))
 		}
 		if seq >= acked+maxQueued {

@@ -234,6 +234,7 @@ func (u *Uplink) session(ctx context.Context, address string) (reported bool, er
 	})
 	err = g.Wait()
 	u.up.Set(0)
+	u.cfg.Servers.session.Store(nil)
 	return s.reported, err
 }
 
