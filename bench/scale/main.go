@@ -31,7 +31,7 @@ type options struct {
 
 func main() {
 	var o options
-	sizes := flag.String("agents", "100,400,1000", "comma-separated fleet sizes")
+	sizes := flag.String("agents", "400,800,1000", "comma-separated fleet sizes")
 	flag.StringVar(&o.bin, "bin", "bin", "directory of the built binaries")
 	flag.StringVar(&o.profiles, "profiles", "", "directory for CPU and heap profiles, and the servers' logs")
 	flag.DurationVar(&o.steady, "steady", 20*time.Second, "duration of the steady-state measurement")

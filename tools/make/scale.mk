@@ -6,7 +6,7 @@ ISOLATED = $(if $(filter 0,$(shell id -u)),unshare --net sh -c 'ip link set lo u
 bin/bench-scale: build
 	go build -o $@ ./bench/scale
 
-bench-scale: bin/bench-scale ## Measure three servers with 100, 400 and 1,000 agents (BENCH='-agents 100')
+bench-scale: bin/bench-scale ## Measure three servers with 400, 800 and 1,000 agents (BENCH='-agents 100')
 	$(ISOLATED) bin/bench-scale $(BENCH)
 
 soak: bin/bench-scale ## Run 12 agents with churn for an hour; fail unless the resource use is flat

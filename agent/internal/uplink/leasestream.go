@@ -15,9 +15,11 @@ import (
 const (
 	// gatherFor is how long a renewal waits for the node's others, which are due at the same time.
 	gatherFor = 5 * time.Millisecond
-	// streamTimeout ends a stream without a response. It is also the pause before a server whose
-	// stream failed is tried again; that may be a follower, or run an earlier release.
+	// streamTimeout ends a stream without a response. It is also the pause before a server that
+	// rejected a stream is tried again; that may be a follower, or run an earlier release.
 	streamTimeout = 10 * time.Second
+	// rejectedWithin tells such a server from a leader whose leadership check has timed out.
+	rejectedWithin = time.Second
 )
 
 // leaseStream sends a node's routine renewals to the leader in one message. It has at most one
@@ -118,7 +120,8 @@ func (s *leaseStream) enqueue(server string, req *forestallpb.RenewRequest) (_ *
 
 func (s *leaseStream) run(link *leaseLink) {
 	defer link.close()
-	if err := s.exchange(link); err != nil && link.ctx.Err() == nil {
+	began := time.Now()
+	if err := s.exchange(link); err != nil && link.ctx.Err() == nil && time.Since(began) < rejectedWithin {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.failedAt[link.server] = time.Now()
