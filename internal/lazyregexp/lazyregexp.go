@@ -3,9 +3,10 @@
 package lazyregexp
 
 import (
+	"os"
 	"regexp"
+	"strings"
 	"sync"
-	"testing"
 )
 
 // Regexp has the methods of regexp.Regexp that this module needs.
@@ -14,7 +15,7 @@ type Regexp struct{ compiled func() *regexp.Regexp }
 // New is like regexp.MustCompile. Tests compile immediately, so that they find an invalid expression.
 func New(expr string) *Regexp {
 	r := &Regexp{sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(expr) })}
-	if testing.Testing() {
+	if len(os.Args) > 0 && strings.HasSuffix(os.Args[0], ".test") { // the programs must not link package testing
 		r.compiled()
 	}
 	return r
