@@ -29,11 +29,11 @@ const (
 	// halfPaceAbove is the number of groups above which those that need no action are scored and
 	// planned half as often. At a lower rate, their scores would become stale in between.
 	halfPaceAbove = 256
-	// replansPerSecond lengthens that interval in a fleet of thousands, up to maxReplanQuiet.
+	// replansPerSecond limits the plans of quiet groups, until their interval reaches maxReplanQuiet.
 	replansPerSecond, maxReplanQuiet = 100, time.Minute
 	// maxPass bounds the changed groups in one pass, whose view and time would otherwise become stale.
 	maxPass = 8 * passSize
-	// confirmSize is the number of unchanged groups that one pass confirms besides.
+	// confirmSize is the number of unchanged groups that one pass confirms, in addition to those that it scores.
 	confirmSize = 256
 	// awaitLate is how long planning waits for the late evidence of a group that shows no fault,
 	// in a fleet larger than passSize.

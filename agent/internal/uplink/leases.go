@@ -38,7 +38,7 @@ func (c *LeaseClient) Renew(ctx context.Context, group forestall.GroupID, resour
 	return c.askHedged(ctx, &forestallpb.RenewRequest{Group: string(group), Resource: string(resource), Epoch: epoch, Revision: revision, Holds: holds, BootId: c.bootID})
 }
 
-// Patience is for lease.Keeper.AllowSlowLeader.
+// Patience returns how much longer a group's renewal may wait for a slow leader.
 func (c *LeaseClient) Patience(group forestall.GroupID) time.Duration {
 	return c.routine.patience(string(group))
 }

@@ -18,7 +18,7 @@ const (
 	// streamTimeout ends a stream without a response. It is also the pause before a server that
 	// rejected a stream is tried again; that may be a follower, or run an earlier release.
 	streamTimeout = 10 * time.Second
-	// rejectedWithin tells such a server from a leader whose leadership check has timed out.
+	// A stream that fails within rejectedWithin was rejected. A later failure may be a timeout.
 	rejectedWithin = time.Second
 )
 

@@ -22,7 +22,7 @@ const copyHistoryEvery = 5 * time.Second
 // recordUsageEvery is shorter than the interval at which agents report their usage.
 const recordUsageEvery = 10 * time.Second
 
-// paced returns the interval of a scan of all resources: every for each 2,000 of them, so that its
+// paced lengthens the interval of a scan with the number of resources, so that the scan's
 // share of the CPU does not grow with the fleet.
 func (rep *Replica) paced(every time.Duration) time.Duration {
 	return every * time.Duration(1+rep.Raft.State().FleetSize()/2000)
