@@ -127,7 +127,7 @@ func New(g Guardian, renew Renew, peers Peers, log *slog.Logger, metrics prometh
 	return k
 }
 
-// AllowSlowLeader lets a renewal wait for as long as patience returns, if that exceeds its timeout.
+// AllowSlowLeader adds the result of patience to the timeout of each renewal.
 // Peer grants are requested meanwhile. Call it before Run.
 func (k *Keeper) AllowSlowLeader(patience func(forestall.GroupID) time.Duration) {
 	k.patience = patience
@@ -270,7 +270,7 @@ func (k *Keeper) forget(l *lease) {
 func (k *Keeper) request(ctx context.Context, group forestall.GroupID, s State, holds bool) (a Answer, err error) {
 	timeout := s.Timeout()
 	if holds && k.patience != nil {
-		timeout = max(timeout, k.patience(group))
+		timeout += k.patience(group)
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

@@ -45,6 +45,7 @@ type leaseLink struct {
 }
 
 type leaseBatch struct {
+	began   time.Time // the granted leases count from about this time
 	request forestallpb.KeepLeasesRequest
 	results []*forestallpb.RenewResponse // set before done is closed
 	done    chan struct{}
@@ -74,11 +75,12 @@ func (s *leaseStream) submit(server string, req *forestallpb.RenewRequest) strea
 
 // patience returns how much longer a group's renewals should use only the stream. If thousands of nodes asked
 // every server as soon as the leader is slow or lost, they would prevent its recovery. The patience
-// grows with the cluster, but ends half a lease after the leader's last response.
+// grows with the cluster, but ends half a lease after the leader's last response, and
+// leaves a quarter of the lease for the other servers.
 func (s *leaseStream) patience(group string) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return time.Until(s.patientUntil[group])
+	return max(0, time.Until(s.patientUntil[group]))
 }
 
 func (s *leaseStream) noteResults(b *leaseBatch) {
@@ -87,7 +89,8 @@ func (s *leaseStream) noteResults(b *leaseBatch) {
 	defer s.mu.Unlock()
 	maps.DeleteFunc(s.patientUntil, func(_ string, until time.Time) bool { return until.Before(now) })
 	for i, req := range b.request.GetRenewals() {
-		s.patientUntil[req.GetGroup()] = now.Add(min(patience, b.results[i].GetTtl().AsDuration()/2))
+		ttl := b.results[i].GetTtl().AsDuration()
+		s.patientUntil[req.GetGroup()] = now.Add(min(patience, ttl/2, ttl*3/4-now.Sub(b.began)))
 	}
 }
 
@@ -111,7 +114,7 @@ func (s *leaseStream) enqueue(server string, req *forestallpb.RenewRequest) (_ *
 	}
 	link := s.link
 	if link.next == nil {
-		link.next = &leaseBatch{done: make(chan struct{})}
+		link.next = &leaseBatch{began: time.Now(), done: make(chan struct{})}
 		time.AfterFunc(gatherFor, func() { link.due <- struct{}{} })
 	}
 	link.next.request.Renewals = append(link.next.request.Renewals, req)

@@ -26,8 +26,9 @@ const testLease = 12 * time.Second
 // grantor refuses the group "refused". The revision of a grant is the arrival time of its request.
 type grantor struct {
 	forestallpb.UnimplementedAgentLinkServer
-	released               bool // it lacks KeepLeases
-	overloaded             bool // calls of Renew time out
+	released               bool        // it lacks KeepLeases
+	overloaded             bool        // calls of Renew time out
+	fails                  atomic.Bool // the next leadership check of the stream
 	messages, calls, delay atomic.Int64
 }
 
@@ -58,6 +59,9 @@ func (g *grantor) KeepLeases(stream forestallpb.AgentLink_KeepLeasesServer) erro
 		case <-time.After(time.Duration(g.delay.Load())):
 		case <-stream.Context().Done():
 		}
+		if g.fails.Swap(false) {
+			return context.DeadlineExceeded
+		}
 		if err := stream.Send(res); err != nil {
 			return err
 		}
@@ -77,7 +81,7 @@ func (g *grantor) renewer(t *testing.T, nodes uint32) func(group string) lease.A
 	servers.nodes.Store(nodes)
 	client := NewLeaseClient(servers, func(forestall.GroupID) bool { return false }, "")
 	return func(group string) lease.Answer {
-		ctx, cancel := context.WithTimeout(t.Context(), max(lease.State{TTL: testLease}.Timeout(), client.Patience(forestall.GroupID(group))))
+		ctx, cancel := context.WithTimeout(t.Context(), lease.State{TTL: testLease}.Timeout()+client.Patience(forestall.GroupID(group)))
 		defer cancel()
 		sent := time.Now()
 		a, err := client.Renew(ctx, forestall.GroupID(group), "r", 1, 0, true)
@@ -150,6 +154,37 @@ func TestSlowGrantsKeepALeaseInALargeCluster(t *testing.T) {
 			if g.delay.Store(int64(delay)); !renew("db").Granted {
 				t.Errorf("the grant after %s was discarded", delay)
 			}
+		}
+	})
+}
+
+func TestSlowGrantLeavesTimeToAskTheOtherServers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := &grantor{}
+		renew := g.renewer(t, 5000)
+		renew("db")
+		g.delay.Store(int64(testLease/2 - 100*time.Millisecond))
+		expiry := time.Now().Add(testLease)
+		renew("db")
+		g.delay.Store(int64(time.Hour))
+		for !renew("db").Granted && time.Now().Before(expiry) {
+			time.Sleep(20 * time.Millisecond)
+		}
+		if left := time.Until(expiry); left < testLease/5 {
+			t.Errorf("Renew was called %s before the lease expired", left)
+		}
+	})
+}
+
+func TestStreamIsReopenedAfterALeadershipCheckTimesOut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := &grantor{overloaded: true}
+		renew := g.renewer(t, 1000)
+		renew("db")
+		g.delay.Store(int64(2 * time.Second))
+		g.fails.Store(true)
+		if first, second := renew("db"), renew("db"); first.Granted || !second.Granted {
+			t.Errorf("granted: %t by the failed check, then %t", first.Granted, second.Granted)
 		}
 	})
 }
