@@ -6,13 +6,13 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/agent/guardian"
-	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/api/forestall"
 )
 
 // guard is a guardian with one timer per lease, instead of ten checks per second.
 type guard struct {
-	stop func(context.Context, forestall.ResourceID) error
+	stop    func(context.Context, forestall.ResourceID) error
+	started time.Time
 
 	mu     sync.Mutex // guards groups and its values
 	groups map[forestall.GroupID]*guarded
@@ -22,10 +22,14 @@ type guarded struct {
 	epoch, revoked uint64
 	held           guardian.Held
 	expiry         *time.Timer
+	ends           time.Time // of the lease
+
+	withheld, round uint64 // the epoch up to which peers get no grant, and the ID of the last grant
+	peerGrantEnds   time.Time
 }
 
 func newGuard(stop func(context.Context, forestall.ResourceID) error) *guard {
-	return &guard{stop: stop, groups: map[forestall.GroupID]*guarded{}}
+	return &guard{stop: stop, started: time.Now(), groups: map[forestall.GroupID]*guarded{}}
 }
 
 func (g *guard) update(id forestall.GroupID, change func(*guarded)) {
@@ -38,7 +42,7 @@ func (g *guard) update(id forestall.GroupID, change func(*guarded)) {
 }
 
 func (s *guarded) release() {
-	if s.held = (guardian.Held{}); s.expiry != nil {
+	if s.held, s.ends = (guardian.Held{}), (time.Time{}); s.expiry != nil {
 		s.expiry.Stop()
 	}
 }
@@ -65,34 +69,26 @@ func (g *guard) Admit(_ context.Context, id forestall.GroupID, epoch uint64, _ s
 	return err
 }
 
-// timed starts the timer of each lease that the servers grant through renew.
-func (g *guard) timed(renew lease.Renew) lease.Renew {
-	return func(ctx context.Context, id forestall.GroupID, holder forestall.ResourceID, epoch, revision uint64, holds bool) (lease.Answer, error) {
-		sent := time.Now()
-		a, err := renew(ctx, id, holder, epoch, revision, holds)
-		g.update(id, func(s *guarded) {
-			if err != nil || !a.Granted || epoch <= s.revoked {
-				return
-			}
+func (g *guard) Ticket(context.Context, forestall.GroupID) (guardian.Ticket, error) {
+	return guardian.Ticket{Sent: time.Since(g.started)}, nil
+}
+
+func (g *guard) Grant(ctx context.Context, id forestall.GroupID, t guardian.Ticket, holder forestall.ResourceID, epoch uint64, ttl time.Duration) (err error) {
+	g.update(id, func(s *guarded) {
+		switch ends := g.started.Add(t.Sent + ttl); {
+		case epoch <= s.revoked:
+			err = guardian.ErrRevoked
+		case time.Now().Before(s.peerGrantEnds):
+			err = forestall.ErrUnavailable
+		case ends.After(s.ends) || epoch != s.held.Epoch:
 			s.release()
-			s.epoch, s.held = max(s.epoch, epoch), guardian.Held{Resource: holder, Epoch: epoch, TTL: a.TTL}
-			s.expiry = time.AfterFunc(a.TTL-time.Since(sent), func() {
+			s.epoch, s.held, s.ends = max(s.epoch, epoch), guardian.Held{Resource: holder, Epoch: epoch, TTL: ttl}, ends
+			s.expiry = time.AfterFunc(time.Until(ends), func() {
 				_ = g.Revoke(context.WithoutCancel(ctx), id, epoch) // fails only when the load test ends
 			})
-		})
-		return a, err
-	}
-}
-
-func (*guard) Ticket(context.Context, forestall.GroupID) (none guardian.Ticket, _ error) {
-	return none, nil
-}
-
-func (g *guard) Grant(ctx context.Context, id forestall.GroupID, _ guardian.Ticket, holder forestall.ResourceID, epoch uint64, _ time.Duration) error {
-	if !g.MayWrite(ctx, id, holder, epoch) {
-		return guardian.ErrRevoked
-	}
-	return nil
+		}
+	})
+	return err
 }
 
 func (g *guard) Revoke(ctx context.Context, id forestall.GroupID, epoch uint64) error {
@@ -127,13 +123,34 @@ func (g *guard) Leases(context.Context) (map[forestall.GroupID]guardian.Held, er
 	all := map[forestall.GroupID]guardian.Held{}
 	for id, s := range g.groups {
 		if s.held.Resource != "" {
+			s.held.Left = max(0, time.Until(s.ends))
 			all[id] = s.held
 		}
 	}
 	return all, nil
 }
 
-// Withhold returns 0, because a light agent gives no peer grants.
-func (*guard) Withhold(context.Context, forestall.GroupID, uint64) (time.Duration, error) {
-	return 0, nil
+func (g *guard) Promise(_ context.Context, id forestall.GroupID, epoch uint64, ttl time.Duration, round uint64) (err error) {
+	g.update(id, func(s *guarded) {
+		if epoch < s.epoch || epoch <= s.withheld || s.held.Resource != "" {
+			err = forestall.ErrRefused
+			return
+		}
+		s.round, s.peerGrantEnds = round, time.Now().Add(forestall.LeaseExpiryWait(ttl))
+	})
+	return err
+}
+
+func (g *guard) Acquit(_ context.Context, id forestall.GroupID, round uint64) error {
+	g.update(id, func(s *guarded) {
+		if s.round == round {
+			s.peerGrantEnds = time.Time{}
+		}
+	})
+	return nil
+}
+
+func (g *guard) Withhold(_ context.Context, id forestall.GroupID, epoch uint64) (left time.Duration, _ error) {
+	g.update(id, func(s *guarded) { s.withheld, left = max(s.withheld, epoch), max(0, time.Until(s.peerGrantEnds)) })
+	return left, nil
 }

@@ -1,9 +1,8 @@
 // Package light simulates an agent for load tests of the servers, at a small share of its cost.
 //
-// A light agent uses the real code to enroll, connect, report, run tasks and renew leases. It does
-// not measure: it replays the evidence that a real agent has recorded on a [Tape]. It has no peer
-// API, so its primaries stop whenever the servers fail to renew a lease in time. Never give it a
-// real driver, because its guardian keeps nothing on disk.
+// A light agent uses the real code to enroll, connect, report, run tasks, and renew leases with
+// servers and peers. It does not measure: it replays the evidence that a real agent has recorded on
+// a [Tape]. Never give it a real driver, because its guardian keeps nothing on disk.
 package light
 
 import (
@@ -23,6 +22,7 @@ import (
 	"github.com/forestall/forestall/agent/internal/datadir"
 	"github.com/forestall/forestall/agent/internal/identity"
 	"github.com/forestall/forestall/agent/internal/outbox"
+	"github.com/forestall/forestall/agent/internal/peers"
 	"github.com/forestall/forestall/agent/internal/takeover"
 	"github.com/forestall/forestall/agent/internal/traffic"
 	"github.com/forestall/forestall/agent/internal/uplink"
@@ -92,9 +92,12 @@ func Run(ctx context.Context, cfg Config) error {
 	n.current.Store(n.assignments.Current())
 	n.usage.RequestReport = n.outbox.Wake
 	n.routes = traffic.Reporter{Usage: &n.usage, Status: n.routeStatus}
-	n.epochs = lease.NewValidEpochs(client.AskOne, noPeers{}.ask, cfg.Clock, log)
+	peering := n.peerConfig(self.Cluster, keeper, log)
+	others := peers.NewClient(peering)
+	defer others.Close()
+	n.epochs = lease.NewValidEpochs(client.AskOne, assumeValid, cfg.Clock, log)
 	n.epochs.OnDemand(n.usage.InUse)
-	leases := lease.New(n.guard, n.guard.timed(client.Renew), noPeers{}, log, nil)
+	leases := lease.New(n.guard, client.Renew, others, log, nil)
 	leases.AllowSlowLeader(client.Patience)
 	if n.runner, err = act.New(act.Config{
 		Node: cfg.Node, Host: cfg.Address, Drivers: cfg.Drivers, Guardian: n.guard, Leases: leases, Dir: dir.Root(), Dirs: dir.Resource,
@@ -122,6 +125,8 @@ func Run(ctx context.Context, cfg Config) error {
 	for _, run := range []func(context.Context) error{n.run, n.runner.Run, n.epochs.Run, leases.Run, link.Run} {
 		group.Go(func() error { return run(ctx) })
 	}
+	group.Go(func() error { return n.servePeers(ctx, peering) })
+	group.Go(func() error { others.Preconnect(ctx); return nil })
 	checks.Run(ctx)
 	return group.Wait()
 }
@@ -140,20 +145,4 @@ func (n *node) hello(self identity.Node) *forestallpb.Hello {
 		}
 	}
 	return h
-}
-
-// noPeers pretends that other agents respond, so that failed requests to the servers are repeated
-// as often as by a real agent. Its grants do not extend a lease; see guard.timed.
-type noPeers struct{}
-
-func (noPeers) Promise(context.Context, lease.Member, forestall.GroupID, uint64, time.Duration, uint64) error {
-	return nil
-}
-
-func (noPeers) Acquit(context.Context, lease.Member, forestall.GroupID, uint64) error {
-	return nil
-}
-
-func (noPeers) ask(context.Context, forestall.GroupID, uint64) (lease.Answer, error) {
-	return lease.Answer{Granted: true, TTL: 10 * time.Second}, nil
 }
