@@ -50,7 +50,8 @@ type entry struct {
 	scheduler.TakeoverCheck
 	answered, running bool
 	due               time.Time
-	inputs            inputs // of the last check
+	retryAt           time.Time // set if the next check must not wait for a round of the fleet
+	inputs            inputs    // of the last check
 	// uplinkSince and storageSince are when those parts of Paths last changed.
 	uplinkSince, storageSince time.Time
 }
@@ -115,7 +116,7 @@ func (m *Monitor) Run(ctx context.Context) {
 		survey := scheduler.NewSurvey(s, scheduler.View{Nodes: m.cfg.Evidence.ViewNodes(now), Prerequisites: m}, now)
 		changes, _ := s.ChangedSince(mark) // the round covers unknown changes
 		mark = s.Mark()
-		for g := range s.GroupsIn(append(changes.Groups, round[:n]...)) {
+		for g := range s.GroupsIn(slices.Concat(changes.Groups, m.urgent(now), round[:n])) {
 			// The destination of a moving VM would report its own copy as a conflict.
 			if op, _ := s.Operation(g.Operation); !op.Relocates() || op.State == forestall.AwaitingApproval {
 				m.update(ctx, s, g, survey.TakeoverTargets(g), now)
@@ -123,6 +124,22 @@ func (m *Monitor) Run(ctx context.Context) {
 		}
 		round = round[n:]
 	}
+}
+
+// urgent returns the groups with a retry that is due, or with a guest whose state has changed.
+func (m *Monitor) urgent(now time.Time) (groups []forestall.GroupID) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for id, entries := range m.groups {
+		if slices.ContainsFunc(entries, func(e *entry) bool {
+			retry := !e.retryAt.IsZero() && !now.Before(e.retryAt)
+			return !e.running && (retry || e.inputs.definition != "" && e.inputs.guest != m.cfg.Evidence.Guest(e.Resource, now))
+		}) {
+			groups = append(groups, id)
+		}
+	}
+	slices.Sort(groups)
+	return groups
 }
 
 func (m *Monitor) forgetRemoved(s fsm.State) {
@@ -179,19 +196,20 @@ func (m *Monitor) record(e *entry, f forestall.TakeoverFindings, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	now := time.Now()
-	e.running, e.due = false, now.Add(checkEvery*time.Duration(1+len(m.groups)/1000))
+	e.running, e.retryAt, e.due = false, time.Time{}, now.Add(checkEvery*time.Duration(1+len(m.groups)/1000))
 	e.trackPaths(f.Paths, now)
 	switch {
 	case errors.Is(err, errors.ErrUnsupported):
 		e.answered, e.At = true, time.Time{}
 		e.TakeoverFindings = forestall.TakeoverFindings{Warning: "the agent is too old to run takeover checks; upgrade it"}
 	case err != nil: // the former result is too old to rely on
-		e.answered, e.due = false, now
+		e.answered, e.due, e.retryAt = false, now, now.Add(retryEvery)
 	default:
 		e.answered, e.At, e.TakeoverFindings = true, now.UTC(), f
 	}
 	if f.Blocker != "" || err == nil && e.inputs.guest.Troubled() {
 		e.due = now.Add(retryEvery)
+		e.retryAt = e.due
 	}
 }
 
