@@ -42,9 +42,6 @@ func (d *Driver) settings(ref drivers.Ref, p resourceDir, r record, m mode) (str
 	set("recovery_init_sync_method", "syncfs") // sync with one call instead of one per file before crash recovery
 	set("track_wal_io_timing", "on")           // the agent monitors how long commits wait for the disk
 	set("wal_receiver_timeout", "10s")
-	if r.sparseWAL {
-		set("wal_init_zero", "off")
-	}
 	if r.SlotSync {
 		set("sync_replication_slots", "on")
 	}

@@ -60,9 +60,6 @@ func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result
 		}
 	}
 	if err == nil {
-		err = d.endSparseWAL(ref, p, &r)
-	}
-	if err == nil {
 		if err := checkpointNewTimeline(ctx, ref, p, s.data.Received.Timeline); err != nil {
 			d.cfg.Log.Debug("the primary has not completed a checkpoint on its timeline", "resource", ref.Resource, "err", err)
 		}
@@ -74,20 +71,6 @@ func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result
 		Address: r.Address(ref.Host), Position: s.data.Replayed,
 		Message: fmt.Sprintf("%s at %s after %v", s.data.Role, s.data.Replayed, time.Since(began).Round(time.Millisecond)) + r.origin,
 	}, ref.Wrap("provision", err)
-}
-
-// endSparseWAL makes a standby that has caught up allocate its WAL files as configured again.
-// After a failed task, Reload does that.
-func (d *Driver) endSparseWAL(ref drivers.Ref, p resourceDir, r *record) error {
-	if !r.sparseWAL {
-		return nil
-	}
-	r.sparseWAL = false
-	a, err := accountOf(ref.Spec.Postgres)
-	if err != nil {
-		return err
-	}
-	return d.reconfigure(ref, p, *r, a)
 }
 
 // stopWarmStandby stops a standby that has caught up. Activate starts it again.
@@ -287,7 +270,6 @@ func (d *Driver) follow(ctx context.Context, ref drivers.Ref, p resourceDir, r *
 		return err
 	}
 	before := r.Source
-	r.sparseWAL = r.Fenced && ref.Spec.Capabilities().Sync.Standbys > 0
 	if err := r.change(p, func(r *record) {
 		r.StaleSlots, r.SyncHandover = r.StaleSlots || r.Fenced || r.Writer, ""
 		r.SlotCopies = unconfirmedCopies(slices.Collect(maps.Keys(r.SlotCopies))) // the feedback starts again

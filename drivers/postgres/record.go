@@ -80,7 +80,6 @@ type record struct {
 	// The remaining fields last only for the current task.
 	origin    string // where new data came from
 	hasConfig bool   // the source's configuration has been applied
-	sparseWAL bool   // commits may be waiting for this standby, so it does not zero-fill new WAL files
 }
 
 // adoptionPending reports whether the server was adopted but has not been activated, fenced or

@@ -29,10 +29,6 @@ func TestFormerPrimaryRejoinsWithoutAvoidableWork(t *testing.T) {
 	if n := countInLog(t, two, "database=postgres application_name=pg-1"); n == 0 || n > 3 {
 		t.Errorf("%d SQL logins on the new primary, want 1 to 3", n)
 	}
-	awaitSQL(t, one, "SHOW wal_init_zero", "on")
-	if countInLog(t, one, `parameter "wal_init_zero" removed`) == 0 {
-		t.Error("the standby zero-filled its WAL files during the rejoin")
-	}
 }
 
 func TestConfiguredLimitsAreCachedUntilTheyChange(t *testing.T) {
