@@ -36,6 +36,9 @@ type Hold struct {
 	Index  uint64    `json:"index"`
 }
 
+// Expired reports whether the hold has ended by now.
+func (h Hold) Expired(now time.Time) bool { return !h.Until.IsZero() && !h.Until.After(now) }
+
 // Storm records that an environment is in storm mode, which blocks predictive
 // operations and the release of standbys. It ends automatically.
 type Storm struct {

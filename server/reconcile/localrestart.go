@@ -25,5 +25,5 @@ func restartsWithoutServers(g forestall.Group, r forestall.Resource, holds []for
 
 // activeHolds returns the stored holds that have not expired.
 func activeHolds(s fsm.State) []forestall.Hold {
-	return slices.DeleteFunc(s.Holds(), func(h forestall.Hold) bool { return !h.Until.IsZero() && !h.Until.After(s.Now()) })
+	return slices.DeleteFunc(s.Holds(), func(h forestall.Hold) bool { return h.Expired(s.Now()) })
 }

@@ -103,7 +103,7 @@ type Loop struct {
 func New(cfg Config) *Loop {
 	return &Loop{
 		schedule: schedule{watched: map[forestall.GroupID]bool{}, quiet: map[forestall.GroupID]quietGroup{}, lateSince: map[forestall.GroupID]time.Time{}},
-		triage:   triage{down: map[forestall.GroupID]bool{}},
+		triage:   triage{down: map[forestall.GroupID]bool{}, operating: map[forestall.GroupID]bool{}},
 		cfg:      cfg, predictions: map[forestall.GroupID][]scheduler.ModelPredictions{}, recorded: map[forestall.GroupID]forestall.Decision{},
 		narrowing: map[forestall.GroupID]uint64{}, refused: map[forestall.GroupID]refusal{}, analyses: map[forestall.OperationID]*canaryAnalysis{},
 		positives: map[modelKey]uint32{}, failed: map[forestall.ResourceID]string{}, blindSpots: map[forestall.ResourceID]blindSpot{},
@@ -186,12 +186,13 @@ func (l *Loop) score(groups []forestall.GroupID, now time.Time) (scheduler.View,
 				stamp = 0
 			}
 			l.schedule.scored(s, &g, stamp)
-			l.triage.note(id, !quiet[id] && isDown(s, view, id), l.clock)
+			op, _ := s.Operation(g.Operation)
+			l.triage.note(id, !quiet[id] && isDown(s, view, id), op.State == forestall.Running, l.clock)
 			l.schedule.noteLate(id, !quiet[id] && s.NodeCount() > passSize && scheduler.OnlyLate(s, view, g, now), l.clock)
 			continue
 		}
 		delete(l.schedule.lateSince, id)
-		l.triage.note(id, false, l.clock)
+		l.triage.note(id, false, false, l.clock)
 		l.schedule.forget(id)
 		l.latest.Delete(id)
 		l.unsteady.Delete(id)

@@ -117,16 +117,27 @@ func (l *Loop) Pass(ctx context.Context, now time.Time) (more bool) {
 	return len(q.due)+len(q.changed) > 0
 }
 
-// takeChanged queues groups, and returns up to maxPass of the queue, in order of arrival.
+// takeChanged queues groups, and returns up to maxPass of the queue, by priority and then by arrival.
 func (l *Loop) takeChanged(groups []forestall.GroupID) []forestall.GroupID {
 	q, listed := &l.schedule, map[forestall.GroupID]bool{}
 	groups = slices.DeleteFunc(append(q.changed, groups...), func(id forestall.GroupID) (repeated bool) {
 		repeated, listed[id] = listed[id], true
 		return repeated
 	})
+	if len(groups) > maxPass {
+		sortByPriority(l.cfg.State(), groups)
+	}
 	n := min(len(groups), maxPass)
 	q.changed = slices.Clone(groups[n:])
 	return groups[:n]
+}
+
+func sortByPriority(s fsm.State, groups []forestall.GroupID) {
+	priorityOf, priority := s.Priorities(s.Units()), make(map[forestall.GroupID]int, len(groups))
+	for g := range s.GroupsIn(groups) {
+		priority[g.Spec.ID] = priorityOf(g)
+	}
+	slices.SortStableFunc(groups, func(a, b forestall.GroupID) int { return priority[b] - priority[a] })
 }
 
 // unchangedGroups lists the tracked groups that need no new score, with their observations.

@@ -20,13 +20,17 @@ const (
 // triage gives the leader's time to the groups that are down, once more than passSize of them are.
 // The loss of a site also takes the standbys of as many other groups, whose replacement can wait.
 type triage struct {
-	down      map[forestall.GroupID]bool // an active instance has failed, or fails its probes
+	down      map[forestall.GroupID]bool // an active instance has failed, or fails at least half of its probes
+	operating map[forestall.GroupID]bool // an operation is running
 	since     time.Time                  // start of the large outage, or zero
 	visitedAt time.Time
 }
 
-// note records whether a group is down.
-func (t *triage) note(id forestall.GroupID, down bool, now time.Time) {
+// note records whether a group is down, and whether it has a running operation.
+func (t *triage) note(id forestall.GroupID, down, operating bool, now time.Time) {
+	if delete(t.operating, id); operating {
+		t.operating[id] = true
+	}
 	if delete(t.down, id); down {
 		t.down[id] = true
 	}
@@ -53,7 +57,7 @@ func (t *triage) due(now time.Time) []forestall.GroupID {
 // outage, unless its commits may need a standby. While many operations run, it is also so for a new
 // one, because the plan would only record that it is running.
 func (t *triage) postpones(s fsm.State, v scheduler.View, id forestall.GroupID, now time.Time) bool {
-	burst := s.RunningCount() > passSize
+	burst := len(t.operating) > passSize
 	if !burst && !t.active(now) {
 		return false
 	}
@@ -67,6 +71,7 @@ func (t *triage) postpones(s fsm.State, v scheduler.View, id forestall.GroupID, 
 
 func isDown(s fsm.State, v scheduler.View, id forestall.GroupID) bool {
 	return slices.ContainsFunc(s.ResourcesOf(id), func(r forestall.Resource) bool {
-		return r.IsActive() && (r.Health == forestall.HealthFailed || len(v.Seen[r.ID].FailingFrom) > 0 || v.Scores[r.ID].Hard)
+		seen := v.Seen[r.ID]
+		return r.IsActive() && (r.Health == forestall.HealthFailed || len(seen.FailingFrom) >= max(1, len(seen.PassingFrom)) || v.Scores[r.ID].Hard)
 	})
 }

@@ -20,7 +20,7 @@ type clearGroups struct {
 // due returns the groups that a scan must evaluate, and assumes that they will be clear.
 func (c *clearGroups) due(s fsm.State, store *evidence.Store, since, now time.Time) []forestall.GroupID {
 	changes, known := s.ChangedSince(c.mark)
-	holds := slices.DeleteFunc(s.HoldsAt(now), func(h forestall.Hold) bool { return !h.Until.IsZero() && !h.Until.After(now) })
+	holds := slices.DeleteFunc(s.HoldsAt(now), func(h forestall.Hold) bool { return h.Expired(now) })
 	if !known || !slices.Equal(holds, c.holds) {
 		c.stamps = map[forestall.GroupID]evidence.Stamp{}
 	}

@@ -25,7 +25,8 @@ import (
 // fleetSize is above the size up to which every group is planned at every tick.
 const fleetSize = 40
 
-// randomFleet has as many nodes as groups. Each group has an active instance and a standby.
+// randomFleet has as many nodes as groups. Each group has an active instance and a standby,
+// and every third is a database.
 type randomFleet struct {
 	t      *testing.T
 	rand   *rand.Rand
@@ -64,6 +65,10 @@ func newRandomFleet(t *testing.T, seed uint64) *randomFleet {
 		spec.Driver, spec.Process, spec.Standbys[0].Tier = "process", &forestall.ProcessSpec{Command: []string{"/bin/shop", "${port}"}}, forestall.Hot
 		spec.Listen = &forestall.ListenSpec{Address: fmt.Sprint("127.0.0.1:", 10000+i), Nodes: []forestall.NodeID{nodeName(i + 7)}}
 		spec.Policy = forestall.Policy{Autonomy: []forestall.Autonomy{forestall.Recommend, forestall.Auto}[i%2], DrillAge: new(forestall.Duration(0))}
+		if i%3 == 0 {
+			spec.Kind, spec.Driver, spec.WriterPolicy, spec.Process, spec.Postgres = forestall.Database, "postgres", forestall.Single, nil, &forestall.PostgresSpec{}
+			spec.Policy.AutonomyFor = map[forestall.OperationKind]forestall.Autonomy{forestall.Failover: spec.Policy.Autonomy}
+		}
 		f.commit(fsm.PutGroup{Spec: spec})
 		for k := range 2 {
 			f.addResource(spec.ID, k, nodeName(i+k), sites[(i+k)%2])
@@ -91,10 +96,14 @@ func (f *randomFleet) addResource(group forestall.GroupID, k int, node forestall
 		Tier: forestall.Hot, Address: "10.0.0.1:80", ReadyAt: f.now, Operation: op.ID, Epoch: g.Epoch,
 	})
 	if k == 0 {
-		activate := fsm.Transition{Resource: id, Trigger: fsm.TriggerActivate, Phase: forestall.Activating, ReadyAt: f.now, Operation: op.ID, Epoch: g.Epoch + 1, Proof: fsm.ProofMulti}
+		role, proof := forestall.RoleServing, fsm.ProofMulti
+		if g.Spec.Postgres != nil {
+			role, proof = forestall.RoleWriter, fsm.ProofGone
+		}
+		activate := fsm.Transition{Resource: id, Trigger: fsm.TriggerActivate, Phase: forestall.Activating, ReadyAt: f.now, Operation: op.ID, Epoch: g.Epoch + 1, Proof: proof}
 		serve := activate
-		serve.Role, serve.Phase = forestall.RoleServing, forestall.Steady
-		f.commit(fsm.CommitEpoch{Operation: op.ID, Epoch: g.Epoch + 1, Proof: fsm.ProofMulti}, activate, serve, fsm.PutRoute{Operation: op.ID, Route: forestall.Route{
+		serve.Role, serve.Phase = role, forestall.Steady
+		f.commit(fsm.CommitEpoch{Operation: op.ID, Epoch: g.Epoch + 1, Proof: proof}, activate, serve, fsm.PutRoute{Operation: op.ID, Route: forestall.Route{
 			Group: group, Version: g.Route.Version + 1, Epoch: g.Epoch + 1, Endpoints: []forestall.Endpoint{{Resource: id, Address: "10.0.0.1:80", Weight: 100}},
 		}})
 	}
@@ -109,10 +118,12 @@ func (f *randomFleet) has(fault string, subject any) bool {
 func (f *randomFleet) disturb(step int) {
 	i, until := f.rand.IntN(fleetSize), f.now.Add(time.Duration(1+f.rand.IntN(14))*time.Second)
 	g, _ := f.state.Group(forestall.GroupID(fmt.Sprint("g", i)))
-	kinds := []string{"silent", "router", "check", "spec", "hold", "probe", "inconclusive", "unready", "risk", "slight", "sensor", "config", "unprobed"}
+	kinds := []string{"silent", "router", "check", "spec", "hold", "probe", "inconclusive", "unready", "risk", "slight", "sensor", "config", "unprobed", "lag", "mismatch", "disconnected"}
 	switch kind := kinds[step%len(kinds)]; kind {
 	case "silent", "router", "check":
 		f.faults[fmt.Sprint(kind, " ", nodeName(i))] = until
+	case "lag", "mismatch", "disconnected":
+		f.faults[fmt.Sprint(kind, " g", i-i%3, "-2")] = until
 	case "spec":
 		if g.Spec.Policy.OnFailure.Observers = 2 + 3*f.rand.IntN(2); g.Operation == "" {
 			f.commit(fsm.PutGroup{Spec: g.Spec})
@@ -125,6 +136,25 @@ func (f *randomFleet) disturb(step int) {
 	}
 }
 
+// replication returns the state of a busy database's copy, or nil for a service.
+func (f *randomFleet) replication(r forestall.Resource) *forestall.DataState {
+	if g, _ := f.state.Group(r.Group); g.Spec.Postgres == nil {
+		return nil
+	}
+	d := &forestall.DataState{Role: r.Role, Received: forestall.Position{Timeline: 1, Offset: uint64(f.now.Unix()) << 10}}
+	if r.Role == forestall.RoleStandby && !f.has("disconnected", r.ID) {
+		d.Source = "10.0.0.1:80"
+	}
+	if f.has("lag", r.ID) {
+		d.LagBytes, d.Lag, d.Received.Offset = 1<<30, forestall.Duration(time.Hour), d.Received.Offset-1<<30
+	}
+	if f.has("mismatch", r.ID) {
+		d.Mismatch = "an extension is missing"
+	}
+	d.Replayed = d.Received
+	return d
+}
+
 // report delivers one second of reports. Three nodes probe each resource.
 func (f *randomFleet) report() {
 	items, observed := map[forestall.NodeID][]forestall.Evidence{}, map[forestall.NodeID][]forestall.Observed{}
@@ -133,7 +163,7 @@ func (f *randomFleet) report() {
 			probe := forestall.Evidence{Resource: r.ID, Signal: "probe.port", Cause: forestall.CauseHost, Unit: "seconds", Measure: f.rand.Float64() / 1000, At: f.now, TTL: forestall.Duration(evidence.TTL)}
 			memory := probe
 			memory.Signal, memory.Unit, memory.Limit = "memory.used.forecast", "bytes", 100
-			o := forestall.Observed{Resource: r.ID, Running: "yes", Ready: !f.has("unready", r.ID), Address: r.Address, At: f.now}
+			o := forestall.Observed{Resource: r.ID, Running: "yes", Ready: !f.has("unready", r.ID), Address: r.Address, Data: f.replication(r), At: f.now}
 			switch {
 			case f.has("probe", r.ID):
 				probe.Value, probe.PassedBefore = 1, true

@@ -140,8 +140,8 @@ func (m *Monitor) scan(now time.Time) {
 		m.pendingSince = continueFiring(m.pendingSince, s.Alerts())
 	}
 	current, m.pendingSince = sustained(slices.Concat(current, servers.Alerts, m.cfg.Forecasts.Update(now)), m.pendingSince, now, m.cfg.Forecasts.Wait)
-	settled := time.Since(m.cfg.Since) >= resolveDelay && m.surveyed.latest.Load() != nil
-	current = append(current, m.surveyed.alerts()...)
+	settled := time.Since(m.cfg.Since) >= resolveDelay
+	current = append(current, m.surveyed.alerts(s)...)
 	current = append(current, m.cfg.Capacity()...)
 	select {
 	case <-m.results: // discard an older result that was not consumed

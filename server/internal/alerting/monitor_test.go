@@ -130,3 +130,24 @@ func TestOneScanCommitsAllAlertsMostUrgentFirst(t *testing.T) {
 		}
 	})
 }
+
+func TestOnlyProtectionAlertsWaitForTheFirstSurvey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, _, _ := newSilentCluster(t, 0)
+		for _, name := range []string{groupUnprotected, GroupDown} {
+			if err := m.cfg.Planner.Commit(t.Context(), fsm.RaiseAlert{Alert: forestall.Alert{Name: name, Severity: "warning", Summary: "test"}}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		go func() { _ = m.commitAlerts(t.Context()) }()
+		time.Sleep(resolveDelay)
+		m.scan(time.Now())
+		time.Sleep(time.Second)
+		synctest.Wait()
+		for _, a := range m.cfg.State().Alerts() {
+			if firing := a.Ended.IsZero(); firing != (a.Name == groupUnprotected) {
+				t.Errorf("%s: firing is %t", a.Name, firing)
+			}
+		}
+	})
+}

@@ -3,6 +3,7 @@ package alerting
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -14,10 +15,14 @@ import (
 
 // Alerts about risks to groups that are still serving.
 const (
-	groupUnprotected  = "GroupUnprotected"
-	predictionBlocked = "PredictionBlocked"
-	configRejected    = "ConfigRejected"
+	groupUnprotected   = "GroupUnprotected"
+	predictionBlocked  = "PredictionBlocked"
+	configRejected     = "ConfigRejected"
+	fenceDeviceFailing = "FenceDeviceFailing"
 )
+
+// surveyAlerts lists the alerts that a survey raises.
+var surveyAlerts = []string{groupUnprotected, predictionBlocked, configRejected, fenceDeviceFailing, archivingFailing, archiveGap, backupOverdue}
 
 const (
 	surveyEvery = 5 * time.Second
@@ -36,11 +41,12 @@ type surveyResult struct {
 	latest atomic.Pointer[[]forestall.Alert]
 }
 
-func (r *surveyResult) alerts() []forestall.Alert {
+// alerts returns the latest result. Before the first, that is what the former leader left firing.
+func (r *surveyResult) alerts(s fsm.State) []forestall.Alert {
 	if alerts := r.latest.Load(); alerts != nil {
 		return *alerts
 	}
-	return nil
+	return slices.DeleteFunc(s.Alerts(), func(a forestall.Alert) bool { return !a.Ended.IsZero() || !slices.Contains(surveyAlerts, a.Name) })
 }
 
 // survey checks the protection and configuration status of every group until ctx ends. It
@@ -93,7 +99,7 @@ func (s *surveyor) pass(ctx context.Context, now time.Time) (alerts []forestall.
 	for _, id := range state.GroupIDs() {
 		if survey.Evaluated >= max(surveyBatch, state.GroupCount()/maxSurveyRests) {
 			if !backoff.Sleep(ctx, surveyRest) {
-				return s.surveyed.alerts()
+				return s.surveyed.alerts(state)
 			}
 			state, now, s.rested = s.cfg.State(), time.Now().UTC(), s.rested+surveyRest
 			survey = s.cfg.Status.Survey(state, s.cfg.Evidence, now)
@@ -141,7 +147,7 @@ func (m *Monitor) fenceAlerts(s fsm.State, now time.Time) (alerts []forestall.Al
 		seen, _ := m.cfg.Evidence.Node(n.ID, now)
 		if failing := seen.FenceError != "" || seen.Watchdog.State == evidence.WatchdogFailing; failing && len(alerts) < maxSurveyAlerts {
 			alerts = append(alerts, forestall.Alert{
-				Name: "FenceDeviceFailing", Severity: "warning", Node: n.ID, Subject: string(n.ID),
+				Name: fenceDeviceFailing, Severity: "warning", Node: n.ID, Subject: string(n.ID),
 				Summary: fmt.Sprintf("a fence device of %s is not working; run forestall node describe %[1]s", n.ID),
 			})
 		}

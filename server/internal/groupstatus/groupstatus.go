@@ -90,7 +90,7 @@ func (c *Cache) Survey(s fsm.State, store *evidence.Store, now time.Time) *Surve
 	view := store.ViewGroups(nil, now)
 	view.Nodes = store.ViewNodes(now)
 	shared := &sharedInputs{version: s.Cluster().Rules, storms: s.Storms(), environments: slices.Collect(s.Environments())}
-	shared.holds = slices.DeleteFunc(s.HoldsAt(now), func(h forestall.Hold) bool { return !h.Until.IsZero() && !h.Until.After(now) })
+	shared.holds = slices.DeleteFunc(s.HoldsAt(now), func(h forestall.Hold) bool { return h.Expired(now) })
 	if view.Prerequisites != nil {
 		shared.voters = view.Prerequisites.Voters()
 	}

@@ -140,7 +140,7 @@ func New(s fsm.State, v situation.View, now time.Time) *Totals {
 		c.storms[st.Environment] = true
 	}
 	for _, h := range s.HoldsAt(now) {
-		if h.Until.IsZero() || h.Until.After(c.Now) {
+		if !h.Expired(c.Now) {
 			c.holds = append(c.holds, h)
 		}
 	}
