@@ -39,7 +39,7 @@ func (s *Store) Alive(id forestall.NodeID, alive bool, at time.Time) {
 	if n.alive != alive && !n.connected { // gossip must not make a silent stream look new
 		n.since = at
 	}
-	n.alive = alive
+	n.alive, n.dead = alive, !alive
 }
 
 // NodeInfo is a node's liveness, which is not replicated.
@@ -52,6 +52,7 @@ type NodeInfo struct {
 	FenceAgent string    // fence agent that can power off the node
 	FenceError string    // why the fence device failed its last use
 	Watchdog   Watchdog
+	Dead       bool // according to gossip; an agent that does not gossip is neither Alive nor Dead
 }
 
 // Node returns a node's liveness at now, or false if the node has never been seen.
@@ -63,7 +64,7 @@ func (s *Store) Node(id forestall.NodeID, now time.Time) (NodeInfo, bool) {
 		return NodeInfo{}, false
 	}
 	connected, since := n.reporting(now)
-	return NodeInfo{Alive: n.alive, Connected: connected, Since: since, LastReport: n.reported, Lost: n.lost, FenceAgent: n.fenceAgent, FenceError: n.fenceError, Watchdog: n.watchdog}, true
+	return NodeInfo{Alive: n.alive, Dead: n.dead, Connected: connected, Since: since, LastReport: n.reported, Lost: n.lost, FenceAgent: n.fenceAgent, FenceError: n.fenceError, Watchdog: n.watchdog}, true
 }
 
 // reporting reports whether the node's stream is open and delivering reports, and since when

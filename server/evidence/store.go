@@ -95,7 +95,8 @@ type Store struct {
 
 type node struct {
 	host                   *forestall.HostReport
-	alive, connected       bool
+	alive, dead            bool // according to gossip; neither if the agent does not gossip
+	connected              bool
 	silentInView           bool // Store.nodeView shows it as connected but not reporting
 	since, reported        time.Time
 	lost                   time.Time // its last report before the current stream

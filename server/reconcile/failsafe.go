@@ -60,7 +60,9 @@ func failsafeSuspendable(s fsm.State, g forestall.Group) bool {
 }
 
 // down reports whether neither the servers nor, according to gossip, any other node reaches a node.
+// Without gossip, that takes a long silence, because the leader itself may be overloaded.
 func (l *Loop) down(id forestall.NodeID) bool {
 	n, _ := l.cfg.Seen.Node(id, l.clock)
-	return !n.Connected && !n.Alive && l.clock.After(l.cfg.Since.Add(evidence.TTL))
+	leading := l.clock.Sub(l.cfg.Since)
+	return !n.Connected && !n.Alive && (n.Dead && leading > evidence.TTL || min(leading, l.clock.Sub(n.Since)) >= lossConfirmedWithin)
 }
