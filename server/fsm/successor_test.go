@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"testing"
+	"time"
 
 	"github.com/forestall/forestall/api/forestall"
 )
@@ -27,6 +28,25 @@ func TestUnreadyAsyncStandbyIsPromotableWhileItFlushesWAL(t *testing.T) {
 			if got := r.s.Successor(r.resource("db-2"), flushing); got != (consent && flushing) {
 				t.Errorf("consent %v, flushing %v: successor %v", consent, flushing, got)
 			}
+		}
+	}
+}
+
+func TestAsyncStandbyThatFailedBeforeItsPrimaryIsNoSuccessor(t *testing.T) {
+	r := newReplica(t)
+	r.world()
+	s := spec("db", forestall.Single)
+	s.Driver, s.Postgres = "postgres", &forestall.PostgresSpec{}
+	s.Policy.AutonomyFor = map[forestall.OperationKind]forestall.Autonomy{forestall.Failover: forestall.Auto}
+	r.setSpec(s)
+	r.active("db", "db-1", "e1")
+	r.standby("db", "db-2", "w1")
+	r.health("db-1", TriggerFail)
+	for earlier, want := range map[time.Duration]bool{sameFailureWindow: true, sameFailureWindow + time.Second: false} {
+		standby := r.resource("db-2")
+		standby.Health, standby.HealthSince = forestall.HealthFailed, r.resource("db-1").HealthSince.Add(-earlier)
+		if got := r.s.Successor(standby, false); got != want {
+			t.Errorf("failed %s before the primary: successor %v", earlier, got)
 		}
 	}
 }
