@@ -200,10 +200,6 @@ type tally struct {
 	Failed int    `json:"failed"`
 	Lost   int    `json:"lost"`
 	Error  string `json:"error"`
-
-	// Stalled counts the timeouts during which the load generator itself got no CPU time.
-	// load excludes them from Failed.
-	Stalled int `json:"stalled"`
 }
 
 // load sends 200 requests per second to address until the returned function is called.
@@ -220,9 +216,6 @@ func load(t *testing.T, dir, address string) (finish func() tally) {
 		var last tally
 		if err := json.Unmarshal([]byte(lines[len(lines)-1]), &last); err != nil || !last.Final {
 			t.Fatalf("the load generator printed no final report: %v: %s", err, lines[len(lines)-1])
-		}
-		if last.Failed -= last.Stalled; last.Stalled > 0 {
-			t.Logf("%d requests timed out while the machine was stalled", last.Stalled)
 		}
 		return last
 	}
