@@ -40,6 +40,13 @@ func hungDisk(t *testing.T) (cfg Config, killed, tracked *stops, recovered chan 
 	}, killed, tracked, recovered
 }
 
+// background calls run until the test ends, and waits for it before the test's directory is removed.
+func background(t *testing.T, run func(context.Context) error) {
+	done := make(chan error, 1)
+	go func() { done <- run(t.Context()) }()
+	t.Cleanup(func() { <-done })
+}
+
 func sorted(s *stops) []forestall.ResourceID { return slices.Sorted(slices.Values(s.seen())) }
 
 func TestGuardianStopsAllWritersOnAHungDisk(t *testing.T) {
@@ -50,7 +57,7 @@ func TestGuardianStopsAllWritersOnAHungDisk(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		go g.Run(t.Context())
+		background(t, g.Run)
 		for _, r := range threeWriters {
 			ticket, _ := g.Ticket(t.Context(), forestall.GroupID(r))
 			if err := g.Grant(t.Context(), forestall.GroupID(r), ticket, r, 1, ttl); err != nil {
@@ -91,7 +98,7 @@ func TestBackupStopsAllWritersOnceOnAFailedDisk(t *testing.T) {
 			t.Fatal(err)
 		}
 		cfg.Page = page
-		go Backup(t.Context(), cfg)
+		background(t, func(ctx context.Context) error { return Backup(ctx, cfg) })
 		time.Sleep(ttl)
 		if got := sorted(killed); !slices.Equal(got, threeWriters) || !slices.Equal(slices.Compact(sorted(tracked)), threeWriters) {
 			t.Errorf("killed %v by the end of the lease, tracked %v", got, slices.Compact(sorted(tracked)))
