@@ -78,13 +78,15 @@ func (rt *route) links() (all []*link) {
 	return all
 }
 
-// fence closes the backend connections that were opened in an epoch that is no longer valid.
+// fence closes the backend connections of earlier epochs that are no longer valid. The route's own
+// epoch may merely be unconfirmed, as after a stall, so mayForward decides about those.
 func (rt *route) fence() {
 	if rt.p.cfg.Authority == nil {
 		return
 	}
+	current := rt.spec().Epoch
 	for _, l := range rt.links() {
-		if rt.isFenced(l) {
+		if rt.isFenced(l) && l.epoch != current {
 			l.drop("fenced")
 		}
 	}

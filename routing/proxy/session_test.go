@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -737,6 +738,27 @@ func TestFencedPrimaryResponsesAreNotForwarded(t *testing.T) {
 				}
 				w.want(w.client(), "who", "b")
 			})
+		})
+	}
+}
+
+func TestRouteUpdateKeepsSessionsWhileEpochIsUnconfirmed(t *testing.T) {
+	for _, protocol := range []string{forestall.ProtocolTCP, forestall.ProtocolPostgres} {
+		synctest.Test(t, func(t *testing.T) {
+			var stalled atomic.Bool
+			w := newPGFixture(t, func(c *Config, r *forestall.Route) {
+				r.Listen.Protocol = protocol
+				c.Authority = func(forestall.GroupID, uint64) bool { return !stalled.Load() }
+			})
+			w.server("a", 0)
+			w.server("b", 100)
+			w.weights(1, 100, 0)
+			c := w.client()
+			w.want(c, "who", "a")
+			stalled.Store(true)
+			w.weights(1, 100, 0) // a new leader sends the route again
+			stalled.Store(false)
+			w.want(c, "who", "a")
 		})
 	}
 }
