@@ -88,15 +88,22 @@ func (f *fencer) stop(ctx context.Context, id forestall.ResourceID) error {
 		// Repeat the kill until the driver returns, even after ctx ends: the guardian cannot retry
 		// while the driver is blocked, and a kill that finds nothing may precede a pending start.
 		for {
+			began := time.Now()
 			attempt, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 			_ = kill(attempt) // only the driver's result confirms the fence
 			cancel()
 			select {
 			case <-returned:
 				return
-			case <-time.After(guardian.Tick):
+			case <-time.After(pauseAfterKill(time.Since(began))):
 			}
 		}
 	})
 	return stopResource(ctx, f.dir(id), id, f.cgroup)
+}
+
+// pauseAfterKill limits repeated kills to a twentieth of the time, but begins one about every second.
+// Each scans all processes of the host, at the guardian's high priority.
+func pauseAfterKill(took time.Duration) time.Duration {
+	return max(guardian.Tick, min(20*took, time.Second)-took)
 }

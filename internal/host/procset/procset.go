@@ -8,10 +8,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -283,49 +281,4 @@ func (p Proc) Ended(ctx context.Context) error {
 		return ctx.Err()
 	}
 	return err
-}
-
-// Kill sends SIGKILL to the processes that find returns until two consecutive scans
-// are empty, because they may fork during a scan. It also waits for each to exit: an
-// exiting process is invisible to find but still holds its PID and locks.
-func Kill(ctx context.Context, find func() ([]Proc, error)) error {
-	empty, found := 0, map[int]Proc{}
-	for wait := time.Millisecond; ; wait = min(2*wait, 50*time.Millisecond) {
-		left, err := find()
-		if err != nil {
-			return fmt.Errorf("list processes: %w", err)
-		}
-		for _, p := range left {
-			found[p.PID] = p
-		}
-		if len(left) == 0 {
-			maps.DeleteFunc(found, func(_ int, p Proc) bool { return !p.Alive() })
-			left = slices.Collect(maps.Values(found))
-		}
-		switch {
-		case len(left) == 0 && empty == 1:
-			return nil
-		case len(left) == 0:
-			empty++
-			continue
-		}
-		empty = 0
-		var refused error
-		for _, p := range left {
-			refused = errors.Join(refused, p.Signal(unix.SIGKILL))
-		}
-		select {
-		case <-time.After(wait):
-		case <-ctx.Done():
-			return errors.Join(fmt.Errorf("%d processes are left (%s): %w", len(left), list(left), ctx.Err()), refused)
-		}
-	}
-}
-
-func list(set []Proc) string {
-	words := make([]string, 0, 5)
-	for _, p := range set[:min(len(set), 5)] {
-		words = append(words, fmt.Sprintf("pid %d in state %c", p.PID, p.State))
-	}
-	return strings.Join(words, ", ")
 }
