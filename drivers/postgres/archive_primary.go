@@ -77,7 +77,7 @@ type archiveJob struct {
 	chain walChain
 
 	command string
-	failing bool   // the archiver fails on one of the server's own files
+	failing string // the server's own file on which the archiver fails, if any
 	next    uint64 // the first segment that the archiver has not finished
 	mark    archiveMark
 }
@@ -151,8 +151,9 @@ func (j *archiveJob) observe(ctx context.Context, c *pgx.Conn) (*forestall.Backu
 	if s.LastArchived.After(queued) {
 		stalled = s.LastArchived
 	}
-	switch j.failing = slices.Contains(waiting, failed); {
-	case j.failing:
+	switch {
+	case slices.Contains(waiting, failed):
+		j.failing = failed
 		s.ArchiveError, s.FailingSince = "archiving of "+failed+" fails", stalled
 	case time.Since(stalled) > archiverHangsAfter:
 		s.ArchiveError, s.FailingSince = "archiving of "+waiting[0]+" does not finish", stalled
@@ -179,7 +180,7 @@ func (j archiveJob) run(ctx context.Context) {
 	defer j.busy.Store(false)
 	ctx, cancel := context.WithTimeout(ctx, archiveJobTimeout)
 	defer cancel()
-	if err := j.archiveInherited(ctx); err != nil && j.server.Alive() {
+	if err := errors.Join(j.skipRejectedPartial(), j.archiveInherited(ctx)); err != nil && j.server.Alive() {
 		j.d.cfg.Log.Warn("cannot archive the WAL of the former primary yet", "group", j.ref.Group, "resource", j.ref.Resource, "err", err)
 	}
 	if j.ref.Spec.Postgres.PgBackRest != nil && j.server.Alive() {
@@ -192,7 +193,7 @@ const archiveAttempts = 3
 
 // archiveInherited archives the inherited files, and records those that it cannot.
 func (j *archiveJob) archiveInherited(ctx context.Context) error {
-	if j.mark.Next != 0 && j.failing {
+	if j.mark.Next != 0 && j.failing != "" {
 		return nil // a failure would not show whether the file or the archive is the cause
 	}
 	mark := j.mark
@@ -201,7 +202,7 @@ func (j *archiveJob) archiveInherited(ctx context.Context) error {
 	}
 	var err error
 	for _, name := range j.inherited() {
-		if !j.alreadyCopied(name) {
+		if !j.p.alreadyCopied(j.a, j.command, name) {
 			err = j.requeue(ctx, name)
 		}
 		if errors.Is(err, errArchiveRejects) {

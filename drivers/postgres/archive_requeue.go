@@ -84,6 +84,20 @@ func (j archiveJob) requeue(ctx context.Context, name string) error {
 	return nil
 }
 
+// skipRejectedPartial removes a .partial file from the queue if the archiver fails on it. Two promotions
+// from one segment produce different files with that name. Recovery needs neither.
+func (j archiveJob) skipRejectedPartial() error {
+	if filepath.Ext(j.failing) != ".partial" || !j.server.Alive() {
+		return nil
+	}
+	status, err := openOwned(j.p.archiveStatusDir(), j.a)
+	if err != nil {
+		return err
+	}
+	defer j.p.signalArchiver(wakeArchiver)
+	return errors.Join(status.Rename(j.failing+".ready", j.failing+".done"), status.Close())
+}
+
 func (j archiveJob) archiverFailures(ctx context.Context) (count int64, last string, err error) {
 	err = j.d.pool.use(ctx, j.ref, j.p, j.port, func(c *pgx.Conn) error {
 		return c.QueryRow(ctx, "SELECT failed_count, coalesce(last_failed_wal, '') FROM pg_stat_archiver").Scan(&count, &last)
@@ -93,12 +107,12 @@ func (j archiveJob) archiverFailures(ctx context.Context) (count int64, last str
 
 // alreadyCopied reports whether a directory that archive_command names has the file. Such commands
 // usually refuse to overwrite one. A compressed file is not compared.
-func (j archiveJob) alreadyCopied(name string) (found bool) {
-	err := prereq.AsAccount(j.a, func() error {
-		for _, dir := range commandPaths(j.command) {
+func (p resourceDir) alreadyCopied(a owned.Account, command, name string) (found bool) {
+	err := prereq.AsAccount(a, func() error {
+		for _, dir := range commandPaths(command) {
 			path := filepath.Join(dir, name)
 			if archived, err := os.ReadFile(path); err == nil {
-				own, err := readInside(filepath.Join(j.p.Data(), "pg_wal"), name)
+				own, err := readInside(filepath.Join(p.Data(), "pg_wal"), name)
 				found = found || err != nil || bytes.Equal(archived, own)
 			}
 			found = found || slices.ContainsFunc([]string{".gz", ".bz2", ".xz", ".lz4", ".zst"}, func(suffix string) bool {

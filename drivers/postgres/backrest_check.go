@@ -121,7 +121,7 @@ func (j archiveJob) findGap(ctx context.Context, repo repository, b backup) (str
 		if index[name] || slices.Contains(waiting, name) {
 			continue
 		}
-		if j.failing && j.chain.inDirectory(j.p.inData("pg_wal"), name) {
+		if j.failing != "" && j.chain.inDirectory(j.p.inData("pg_wal"), name) {
 			continue // the archiver's failure is reported
 		}
 		if !c.requeued[name] && j.requeue(ctx, name) == nil {

@@ -39,24 +39,26 @@ type Driver struct {
 
 	archiverTimeout time.Duration
 	repositoryEvery time.Duration
-	logins          pglogin.Opener
-	versions        memo[string, int]    // by the fileStamp of the postgres binary
-	limits          memo[string, limits] // by limitInputs
-	handoffs        memo[string, func()] // ends the WAL handoff at an address
-	launched        memo[resourceDir, procset.Proc]
-	backlogs        memo[resourceDir, backlog]
-	reloads         memo[resourceDir, reloaded]
-	comparisons     memo[resourceDir, comparison]
-	vitals          memo[resourceDir, *vitals]
-	successors      memo[resourceDir, successor]
-	archives        memo[resourceDir, *archiveWatch]
-	slotCopies      memo[resourceDir, slotCopyState]
-	restarting      memo[resourceDir, bool] // the driver restarts the standby outside a task
+
+	timelineLookupLimit time.Duration
+	logins              pglogin.Opener
+	versions            memo[string, int]    // by the fileStamp of the postgres binary
+	limits              memo[string, limits] // by limitInputs
+	handoffs            memo[string, func()] // ends the WAL handoff at an address
+	launched            memo[resourceDir, procset.Proc]
+	backlogs            memo[resourceDir, backlog]
+	reloads             memo[resourceDir, reloaded]
+	comparisons         memo[resourceDir, comparison]
+	vitals              memo[resourceDir, *vitals]
+	successors          memo[resourceDir, successor]
+	archives            memo[resourceDir, *archiveWatch]
+	slotCopies          memo[resourceDir, slotCopyState]
+	restarting          memo[resourceDir, bool] // the driver restarts the standby outside a task
 }
 
 // New returns a PostgreSQL driver.
 func New(cfg Config) *Driver {
-	return &Driver{cfg: cfg, gate: gate, initdb: run, archiverTimeout: archiverTimeout, repositoryEvery: repositoryEvery}
+	return &Driver{cfg: cfg, gate: gate, initdb: run, archiverTimeout: archiverTimeout, repositoryEvery: repositoryEvery, timelineLookupLimit: timelineLookupLimit}
 }
 
 // Describe implements drivers.Driver. The driver supports fencing. Monitor reports a

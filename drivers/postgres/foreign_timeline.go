@@ -1,15 +1,24 @@
 package postgres
 
 import (
+	"context"
 	"errors"
 	"os"
+	"path/filepath"
 	"strings"
+	"time"
 
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/owned"
 )
 
-// A restored copy that archives to the group's stanza takes the next timeline number. A primary with
-// the same number could archive nothing, so a promotion skips it (docs/adr/0340).
+// The archive can have a timeline that a standby has not seen: that of a short-lived primary, or of a
+// restored copy. A primary with the same number could archive nothing, so a promotion skips it (docs/adr/0340).
+
+// timelineLookupLimit is how long the archive may delay a promotion.
+const timelineLookupLimit = 2 * time.Second
 
 // mostSkippedTimelines limits the files that a corrupt mark can cause.
 const mostSkippedTimelines = 1000
@@ -25,6 +34,46 @@ func (j archiveJob) noteNewestTimeline(repo repository) {
 	}
 	if err := j.p.setArchiveMark(j.a, j.mark); err != nil {
 		j.d.cfg.Log.Warn("cannot record the newest timeline in the archive", "group", j.ref.Group, "resource", j.ref.Resource, "err", err)
+	}
+}
+
+// noteMissedTimelines records the timelines that were archived in epochs that the standby on c has
+// not replayed. It reads the archive only if there are such epochs.
+func (d *Driver) noteMissedTimelines(ctx context.Context, ref drivers.Ref, p resourceDir, a owned.Account, c *pgx.Conn) error {
+	var missed bool
+	var command string
+	err := c.QueryRow(ctx, `SELECT current_setting('archive_mode') <> 'off' AND EXISTS (SELECT FROM forestall.writer WHERE epoch + 1 < $1),
+		current_setting('archive_command')`, int64(ref.Epoch)).Scan(&missed, &command)
+	if err != nil || !missed {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, d.timelineLookupLimit)
+	defer cancel()
+	mark := p.archiveMark()
+	for next := max(newestTimeline(p.inData("pg_wal")), mark.NewestTimeline, 1) + 1; d.hasArchived(ctx, ref, a, command, historyName(next)); next++ {
+		mark.NewestTimeline = next
+	}
+	return errors.Join(ctx.Err(), p.setArchiveMark(a, mark))
+}
+
+// hasArchived reports whether the file is found in the archive before ctx ends.
+func (d *Driver) hasArchived(ctx context.Context, ref drivers.Ref, a owned.Account, command, name string) bool {
+	p, found := dirOf(ref), make(chan bool, 1)
+	go func() { // a network file system can block without limit
+		stanza := ref.Spec.Postgres.PgBackRest
+		if stanza == nil {
+			found <- p.alreadyCopied(a, command, name)
+			return
+		}
+		fetched := filepath.Join(p.Run(), name)
+		_, err := d.runTool(ctx, ref, p, backRestArgs(*stanza, "--no-archive-async", "--pg1-path="+p.Data(), "archive-get", name, fetched)...)
+		found <- errors.Join(err, os.Remove(fetched)) == nil
+	}()
+	select {
+	case yes := <-found:
+		return yes
+	case <-ctx.Done():
+		return false
 	}
 }
 

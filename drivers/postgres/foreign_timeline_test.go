@@ -2,8 +2,10 @@ package postgres
 
 import (
 	"testing"
+	"time"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/drivers"
 )
 
 func TestBackupArchiveWithTimelineOfRestoreTestStaysUsable(t *testing.T) {
@@ -29,6 +31,50 @@ func TestBackupArchiveWithTimelineOfRestoreTestStaysUsable(t *testing.T) {
 	}
 	target := g.insert()
 	g.awaitReplay(t, g.primary, standby)
+	g.pgbackrest("check")
+	g.restore(target, "2")
+}
+
+// failOverUnseenRestart restarts the primary on a new timeline, and promotes a standby that never
+// saw it. The standby must then be able to archive.
+func (b *bench) failOverUnseenRestart(t *testing.T, one drivers.Ref, two *drivers.Ref) {
+	t.Helper()
+	b.awaitReplay(t, one, *two)
+	crash(t, *two)
+	must(t, one, "SELECT pg_logical_emit_message(true, 'test', '')")
+	crash(t, one)
+	one.Epoch++
+	b.Do(t, (*Driver).Restart, one)
+	unseen := finishSegment(t, one)
+	awaitSQL(t, one, "SELECT last_archived_wal FROM pg_stat_archiver", unseen)
+	crash(t, one)
+	two.Epoch, two.Source = one.Epoch+1, ""
+	b.Do(t, (*Driver).Activate, *two)
+	own := finishSegment(t, *two)
+	if timelineOf(own) != timelineOf(unseen)+1 {
+		t.Fatalf("the new primary writes %s, and the former one has archived %s", own, unseen)
+	}
+	b.awaitBackupState(t, *two, "archiving continues", func(s forestall.BackupState) bool {
+		return s.Unarchived == 0 && s.ArchiveError == ""
+	})
+}
+
+func TestArchivingContinuesAfterFailoverOfUnseenRestart(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	b.archiveTo(b.sharedDir(t, "archive"), "true")
+	one, two := b.pair(t)
+	b.failOverUnseenRestart(t, one, &two)
+}
+
+func TestBackupRestoresAfterFailoverOfUnseenRestart(t *testing.T) {
+	g := newBackedUpGroup(t)
+	g.Driver.timelineLookupLimit = time.Minute
+	standby, _ := g.Server(t, "pg-2", g.Observe(t, g.primary).Address, 1)
+	g.pgbackrest("backup")
+	g.failOverUnseenRestart(t, g.primary, &standby)
+	g.primary = standby
+	target := g.insert()
 	g.pgbackrest("check")
 	g.restore(target, "2")
 }

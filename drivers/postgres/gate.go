@@ -156,6 +156,9 @@ func (d *Driver) promote(ctx context.Context, ref drivers.Ref, p resourceDir, r 
 		if ref.Source != "" && !ref.MinPosition.Known() && !r.Writer {
 			done.note = d.fetchWAL(ctx, ref, p, c, s)
 		}
+		if err := d.noteMissedTimelines(ctx, ref, p, a, c); err != nil {
+			d.cfg.Log.Warn("cannot check the archive for a later timeline; promoting anyway", "group", ref.Group, "resource", ref.Resource, "err", err)
+		}
 		unblock := d.unblocker(ctx, ref, p, c)
 		if err := d.promoteWithPermit(ctx, ref, p, r, a, m, func(recovering *bool) error {
 			unblock() // a promotion replays all received WAL first
