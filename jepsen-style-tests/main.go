@@ -181,7 +181,7 @@ func (s *suite) run(ctx context.Context, bin string, chosen []nemesis, lasts tim
 			last.addViolation("crash: %v", e)
 		}
 		for _, v := range last.Violations[before:] {
-			fmt.Println("   ", v)
+			fmt.Println("    violation:", v)
 		}
 	}
 	var e error
@@ -219,7 +219,7 @@ func (s *suite) runRounds(ctx context.Context, chosen []nemesis, lasts time.Dura
 		deck = deck[1:]
 		if err = errors.Join(err, s.timeline.add(ctx, s.world)); err != nil {
 			for _, v := range r.Violations {
-				fmt.Println("   ", v)
+				fmt.Println("    violation:", v)
 			}
 			return errors.Join(err, s.keepLogs())
 		}

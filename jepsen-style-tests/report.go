@@ -35,7 +35,7 @@ func (r round) String() string {
 		line += "\n    operator, on " + r.Target + ": " + r.Manual
 	}
 	for _, v := range r.Violations {
-		line += "\n    " + v
+		line += "\n    violation: " + v
 	}
 	return line
 }
