@@ -1,6 +1,6 @@
 # The tests and checks that CI runs. docs/dev/testing.md describes them.
 .PHONY: test test-units test-demo test-simulated-sample
-.PHONY: check check-more check-deps check-simulated check-race check-timed check-dev check-smoke check-hosts
+.PHONY: check check-more check-deps check-simulated check-race check-dev check-smoke check-hosts
 
 # Property tests use this seed. RAPID_SEED=0 draws new cases.
 test check-more: export RAPID_SEED ?= 1
@@ -37,7 +37,7 @@ check-more: export SIM := 20s
 check-more: export SEED := 1
 check-more: ## Run what make check adds to make test
 	@$(call run,check-deps build)
-	@tools/beside.sh '$(call run-built,generate-check docs-check site lint lint-ui compat sim check-simulated)' '$(call run,check-race check-dev check-timed)'
+	@tools/beside.sh '$(call run-built,generate-check docs-check site lint lint-ui compat sim check-simulated)' '$(call run,check-race check-dev check-smoke check-hosts)'
 
 # The suites that need root fail without it in CI, and are left out elsewhere.
 ROOT_SUITES := $(if $(filter 0,$(shell id -u))$(filter-out false 0,$(CI)),jepsen-short test-field-short test-existing-short test-programs-short)
@@ -57,9 +57,8 @@ check-race:
 check-dev:
 	@$(MAKE) smoke SMOKE=-run=DevRunsScenariosHeadless
 
-# The end-to-end suites mostly wait for timers, so they run in two sequences of similar length.
-check-timed:
-	@$(MAKE) -j2 check-smoke check-hosts
+# The smoke tests allow no timeout, so they do not run beside check-hosts. Its PostgreSQL backends each
+# have a session, which gets as much CPU time as a whole test cluster (see autogroup in sched(7)).
 check-smoke:
 	+@$(call run,smoke)
 check-smoke: export SMOKE := -skip='DevRunsScenariosHeadless|DemoMovesBeforeTheCrash'
