@@ -86,7 +86,7 @@ func rollBackServers(ctx context.Context, w *world, db database, _ *rand.Rand) (
 		for _, name := range files {
 			err = errors.Join(err, os.RemoveAll(name))
 		}
-		return errors.Join(err, copyFiles(filepath.Join(backups, h.Name), h.Path()))
+		return errors.Join(err, copyFiles(filepath.Join(backups, h.Name), h.Path()), syncFiles(h.Path()))
 	})
 	if err := errors.Join(w.each(servers, (*host.Host).Reboot)(), putBack()); err != nil {
 		return whom, nil, err
@@ -107,6 +107,14 @@ func rollBackServers(ctx context.Context, w *world, db database, _ *rand.Rand) (
 func copyFiles(from, to string) error {
 	if out, err := exec.Command("cp", "-a", from+"/.", to).CombinedOutput(); err != nil {
 		return fmt.Errorf("copy %s: %w: %s", from, err, out)
+	}
+	return nil
+}
+
+// syncFiles flushes the file system of dir, so that a later power loss keeps what the test wrote there.
+func syncFiles(dir string) error {
+	if out, err := exec.Command("sync", "--file-system", dir).CombinedOutput(); err != nil {
+		return fmt.Errorf("sync %s: %w: %s", dir, err, out)
 	}
 	return nil
 }

@@ -116,7 +116,11 @@ func run(ctx context.Context, args []string) (err error) {
 			s.out = filepath.Join(*out, fmt.Sprint("seed-", s.seed))
 		}
 		// A violation in one cluster must not shorten the run.
-		if err = errors.Join(err, s.run(ctx, *bin, chosen, *lasts/clusters, *ipv6)); ctx.Err() != nil {
+		failed := s.run(ctx, *bin, chosen, *lasts/clusters, *ipv6)
+		if failed != nil {
+			fmt.Printf("seed %d failed\n", s.seed)
+		}
+		if err = errors.Join(err, failed); ctx.Err() != nil {
 			break
 		}
 	}
