@@ -122,6 +122,31 @@ func TestSwitchoverLeavesArchivingToNewPrimary(t *testing.T) {
 	}
 }
 
+func TestStandbyIsCopiedIfSourceHasOnlyPartOfItsSegment(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	one, two := b.pair(t)
+	b.awaitReplay(t, one, two)
+	crash(t, two)
+	noError(t, dropSlot(t.Context(), two, two.Source))
+	needed, wal := finishSegment(t, one), dirOf(one).inData("pg_wal")
+	conformance.Until(t, "the segment is recycled", func() bool {
+		finishSegment(t, one)
+		must(t, one, "CHECKPOINT")
+		return !exists(filepath.Join(wal, needed))
+	})
+	// A .partial file that waits for the archiver outlasts a checkpoint, and exposeSegment copies it.
+	a, err := accountOf(one.Spec.Postgres)
+	noError(t, err)
+	for _, suffix := range []string{".partial", ""} {
+		noError(t, a.Touch(wal, "00000001"+needed[8:]+suffix))
+	}
+	b.Do(t, (*Driver).Provision, two)
+	if at := b.Observe(t, two).Data.Replayed; segment(at.Offset, 16<<20) <= needed[8:] {
+		t.Errorf("the standby is still at %s", at)
+	}
+}
+
 func TestGapInArchiveIsReportedUntilNextBackup(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)

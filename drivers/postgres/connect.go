@@ -236,7 +236,7 @@ func hasWAL(ctx context.Context, c *pgx.Conn, at uint64) (bool, error) {
 		return false, err
 	}
 	var has bool
-	err := c.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_ls_waldir() WHERE substr(name, 9) = $1)", segment(at+1, size)).Scan(&has)
+	err := c.QueryRow(ctx, "SELECT EXISTS (SELECT FROM "+wholeSegments+" WHERE segment = $1)", segment(at+1, size)).Scan(&has)
 	return has, err
 }
 

@@ -73,7 +73,7 @@ func fetchSlot(ctx context.Context, primary *pgx.Conn, name string) (image slotI
 func (p resourceDir) hasWALFrom(lsn uint64) bool {
 	entries, _ := os.ReadDir(p.inData("pg_wal"))
 	return slices.ContainsFunc(entries, func(e os.DirEntry) bool {
-		if !segmentName.MatchString(e.Name()) {
+		if _, err := os.Lstat(p.inData("pg_wal/" + e.Name() + ".partial")); err == nil || !segmentName.MatchString(e.Name()) { // see wholeSegments
 			return false
 		}
 		info, err := e.Info()

@@ -608,8 +608,7 @@ func walRemoved(ctx context.Context, ref drivers.Ref, s serverStatus) bool {
 	defer pglogin.Close(c)
 	var size uint64
 	var oldest string
-	err = c.QueryRow(ctx, `SELECT pg_size_bytes(current_setting('wal_segment_size')), min(substr(name, 9) COLLATE "C")
-		FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$'`).Scan(&size, &oldest)
+	err = c.QueryRow(ctx, "SELECT pg_size_bytes(current_setting('wal_segment_size')), min(segment) FROM "+wholeSegments).Scan(&size, &oldest)
 	return err == nil && oldest > segment(max(s.data.Received.Offset, s.data.Replayed.Offset)+1, size)
 }
 
