@@ -170,7 +170,7 @@ func (f *fleet) spec(i int) forestall.GroupSpec {
 	}
 	s.Standbys[0].When.Always = true
 	if i%4 == 3 {
-		s.Kind, s.WriterPolicy = forestall.Database, forestall.Single
+		s.Kind, s.WriterPolicy, s.Policy.OnControlLoss = forestall.Database, forestall.Single, f.onControlLoss
 	}
 	if i >= f.routedEverywhere() {
 		nodes := f.size

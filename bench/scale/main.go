@@ -24,7 +24,7 @@ import (
 )
 
 type options struct {
-	bin, profiles                                      string
+	bin, profiles, onControlLoss                       string
 	steady, soak                                       time.Duration
 	real, faults, starting, warmUpGroups, sharedRoutes int
 }
@@ -34,6 +34,7 @@ func main() {
 	sizes := flag.String("agents", "400,800,1000", "comma-separated fleet sizes")
 	flag.StringVar(&o.bin, "bin", "bin", "directory of the built binaries")
 	flag.StringVar(&o.profiles, "profiles", "", "directory for CPU and heap profiles, and the servers' logs")
+	flag.StringVar(&o.onControlLoss, "on-control-loss", "failsafe", "policy.on_control_loss of the single writers")
 	flag.DurationVar(&o.steady, "steady", 20*time.Second, "duration of the steady-state measurement")
 	flag.DurationVar(&o.soak, "soak", 0, "run a soak test with churn for this long, instead of the benchmark")
 	flag.IntVar(&o.warmUpGroups, "warm-up", 3000, "number of groups to replace before the soak test")
