@@ -37,23 +37,23 @@ type Driver struct {
 	watch  owned.Watch
 	pool   connPool
 
-	archiverTimeout time.Duration
-	repositoryEvery time.Duration
-
+	archiverTimeout     time.Duration
+	repositoryEvery     time.Duration
 	timelineLookupLimit time.Duration
-	logins              pglogin.Opener
-	versions            memo[string, int]    // by the fileStamp of the postgres binary
-	limits              memo[string, limits] // by limitInputs
-	handoffs            memo[string, func()] // ends the WAL handoff at an address
-	launched            memo[resourceDir, procset.Proc]
-	backlogs            memo[resourceDir, backlog]
-	reloads             memo[resourceDir, reloaded]
-	comparisons         memo[resourceDir, comparison]
-	vitals              memo[resourceDir, *vitals]
-	successors          memo[resourceDir, successor]
-	archives            memo[resourceDir, *archiveWatch]
-	slotCopies          memo[resourceDir, slotCopyState]
-	restarting          memo[resourceDir, bool] // the driver restarts the standby outside a task
+
+	logins      pglogin.Opener
+	versions    memo[string, int]    // by the fileStamp of the postgres binary
+	limits      memo[string, limits] // by limitInputs
+	handoffs    memo[string, func()] // ends the WAL handoff at an address
+	launched    memo[resourceDir, procset.Proc]
+	backlogs    memo[resourceDir, backlog]
+	reloads     memo[resourceDir, reloaded]
+	comparisons memo[resourceDir, comparison]
+	vitals      memo[resourceDir, *vitals]
+	successors  memo[resourceDir, successor]
+	archives    memo[resourceDir, *archiveWatch]
+	slotCopies  memo[resourceDir, slotCopyState]
+	restarting  memo[resourceDir, bool] // the driver restarts the standby outside a task
 }
 
 // New returns a PostgreSQL driver.
