@@ -14,6 +14,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/internal/dbserver"
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/file/durable"
 )
@@ -134,7 +135,7 @@ func (d *Driver) configure(ref drivers.Ref, p resourceDir, r record, a owned.Acc
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(protectConf(p, a), installCertificate(ref.Spec.Postgres, p, a)); err != nil {
+	if err := errors.Join(dbserver.ProtectConf(p.Place, a), installCertificate(ref.Spec.Postgres, p, a)); err != nil {
 		return err
 	}
 	if r.operatorRules() {

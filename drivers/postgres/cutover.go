@@ -8,6 +8,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/internal/dbserver"
 	"github.com/forestall/forestall/internal/db/pglogin"
 )
 
@@ -38,9 +39,9 @@ func (d *Driver) checkCutover(ctx context.Context, ref drivers.Ref, p resourceDi
 	case err != nil:
 		return drivers.Result{}, fmt.Errorf("read the standby's WAL: %w", err)
 	case !final.Known():
-		return withWarnings("the standby may lack writes", "it has not received the shutdown checkpoint of "+ref.Source+remedy), nil
+		return dbserver.WithWarnings("the standby may lack writes", "it has not received the shutdown checkpoint of "+ref.Source+remedy), nil
 	case !errors.Is(dialErr, syscall.ECONNREFUSED):
-		return withWarnings("the standby may lack writes", ref.Source+" is unreachable and may have been restarted"+remedy), nil
+		return dbserver.WithWarnings("the standby may lack writes", ref.Source+" is unreachable and may have been restarted"+remedy), nil
 	default:
 		return drivers.Result{Position: final, Message: fmt.Sprintf("%s shut down at %s, and the standby has all its WAL", ref.Source, final)}, nil
 	}

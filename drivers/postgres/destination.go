@@ -13,6 +13,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/internal/dbserver"
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/db/pglogin"
 )
@@ -42,7 +43,7 @@ func (d *Driver) checkDestination(ctx context.Context, ref drivers.Ref, p resour
 			if err == nil && problem == "" {
 				var warnings string
 				problem, warnings, err = physicalSlotProblem(ctx, ref, primary, standby)
-				note = joinWarnings(note, warnings)
+				note = dbserver.JoinWarnings(note, warnings)
 			}
 			if err == nil && problem == "" {
 				problem, err = libraryMismatch(ctx, primary, standby)

@@ -3,7 +3,6 @@ package postgres
 import (
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -11,6 +10,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/internal/dbserver"
 	"github.com/forestall/forestall/drivers/owned"
 )
 
@@ -113,7 +113,7 @@ func (d *Driver) Prepare(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 		return drivers.Result{Message: message}, ref.Wrap("prepare", err)
 	}
 	if vetoes := d.vetoes(ctx, ref, p, r); len(vetoes) > 0 {
-		return drivers.Result{}, ref.Wrap("prepare", blockedError(vetoes))
+		return drivers.Result{}, ref.Wrap("prepare", dbserver.BlockedError(vetoes))
 	}
 	if err := d.checkStart(ctx, ref, p, r); err != nil {
 		return drivers.Result{}, ref.Wrap("prepare", err)
@@ -128,7 +128,7 @@ func (d *Driver) Prepare(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 			open, err = checkTransactions(ctx, c, ref.Spec.Postgres)
 			return err
 		})
-		return withWarnings("the checks passed", open, warning), ref.Wrap("prepare", err)
+		return dbserver.WithWarnings("the checks passed", open, warning), ref.Wrap("prepare", err)
 	}
 	soon, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
@@ -144,40 +144,22 @@ func (d *Driver) Prepare(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 		return drivers.Result{}, ref.Wrap("prepare", err)
 	}
 	if d.cannotWrite(p) { // a checkpoint would crash the server
-		return withWarnings("skipped the checkpoint, because the disk rejects writes", warning, stuck), nil
+		return dbserver.WithWarnings("skipped the checkpoint, because the disk rejects writes", warning, stuck), nil
 	}
 	took, err := d.checkpointAhead(ctx, ref, p, r.Port)
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("prepare", err)
 	}
 	if took > 2*quickCheckpoint {
-		warning = joinWarnings(warning, "clients change pages faster than the disk writes them, so the shutdown may take as long as the checkpoint")
+		warning = dbserver.JoinWarnings(warning, "clients change pages faster than the disk writes them, so the shutdown may take as long as the checkpoint")
 	}
-	res := withWarnings(fmt.Sprintf("checkpoint took %v", took.Round(time.Millisecond)), warning, stuck)
+	res := dbserver.WithWarnings(fmt.Sprintf("checkpoint took %v", took.Round(time.Millisecond)), warning, stuck)
 	res.Address = r.Address(ref.Host)
 	return res, nil
 }
 
-// withWarnings returns a result with the warnings that are not empty. Its message has them too,
-// because an operation records only that.
-func withWarnings(message string, warnings ...string) drivers.Result {
-	res := drivers.Result{Message: message, Warning: joinWarnings(warnings...)}
-	if res.Warning != "" {
-		res.Message += "; warning: " + res.Warning
-	}
-	return res
-}
-
-func joinWarnings(all ...string) string {
-	return strings.Join(slices.DeleteFunc(all, func(w string) bool { return w == "" }), "; ")
-}
-
 // checksOnly reports whether Prepare is called for a dry run.
 func checksOnly(ref drivers.Ref) bool { return ref.How == forestall.FenceImmediate }
-
-func blockedError(vetoes []string) error {
-	return fmt.Errorf("blocked by: %s: %w", strings.Join(vetoes, "; "), forestall.ErrRefused)
-}
 
 // openQuery is the FROM and WHERE clause that selects client transactions begun before $1.
 const openQuery = `FROM pg_stat_activity WHERE backend_type = 'client backend' AND pid <> pg_backend_pid() AND usename IS DISTINCT FROM current_user AND xact_start < $1`
@@ -239,7 +221,7 @@ func drain(ctx context.Context, c *pgx.Conn, ref drivers.Ref) (string, error) {
 		return "", err
 	}
 	if len(vetoes) > 0 {
-		return "", blockedError(vetoes)
+		return "", dbserver.BlockedError(vetoes)
 	}
 	began := time.Now()
 	var limit time.Duration

@@ -13,6 +13,7 @@ import (
 	"syscall"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/drivers/internal/dbserver"
 	"github.com/forestall/forestall/drivers/internal/prereq"
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/file/durable"
@@ -127,15 +128,7 @@ func replaceFile(owner owned.Account, dir, name, content string, mode fs.FileMod
 	if err = root.Chmod(staged, mode); err == nil {
 		err = root.Rename(staged, name)
 	}
-	return errors.Join(err, root.Close(), syncDir(dir))
-}
-
-func syncDir(path string) error {
-	dir, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
+	return errors.Join(err, root.Close(), dbserver.SyncDir(dir))
 }
 
 // savedFiles returns the path of the file that stores the host's configuration files while the

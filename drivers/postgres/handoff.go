@@ -101,7 +101,7 @@ func (d *Driver) offerWAL(ref drivers.Ref, p resourceDir, address string) {
 			go func() { // returns within handoffTransfer
 				defer func() { <-slots }()
 				err := withDeadline(ctx, conn, func(ctx context.Context) error {
-					peer, err := gate.accept(ctx, conn)
+					peer, err := gate.Accept(ctx, conn)
 					if err != nil {
 						return err
 					}

@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/internal/dbserver"
 	"github.com/forestall/forestall/drivers/owned"
 )
 
@@ -200,7 +201,7 @@ func (image slotImage) store(p resourceDir, a owned.Account) error {
 	if err := a.Write(p.Data(), filepath.Join(aside, "state"), image.state); err != nil {
 		return err
 	}
-	return errors.Join(data.Rename(aside, dir), syncDir(p.inData("pg_replslot")))
+	return errors.Join(data.Rename(aside, dir), dbserver.SyncDir(p.inData("pg_replslot")))
 }
 
 // removeUnloadableCopies removes the copies from a stopped standby whose wal_level has been lowered,

@@ -14,6 +14,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/internal/dbserver"
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/db/pglogin"
 )
@@ -235,7 +236,7 @@ func (d *Driver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Observ
 			o.Data, o.Ready, o.ReadyWhy = nil, false, "the server does not respond: "+err.Error()
 		} else if last, _ := d.comparisons.get(p); !r.Writer {
 			copies, _ := d.slotCopies.get(p)
-			o.Data.Mismatch = joinWarnings(last.mismatch, copies.problem)
+			o.Data.Mismatch = dbserver.JoinWarnings(last.mismatch, copies.problem)
 		}
 		if ok {
 			o.Backup = d.backupState(p, server)

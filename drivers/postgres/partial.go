@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/forestall/forestall/drivers/internal/dbserver"
 	"github.com/forestall/forestall/drivers/internal/prereq"
 	"github.com/forestall/forestall/drivers/owned"
 )
@@ -60,7 +61,7 @@ func exposeSegment(p resourceDir, wal, name string) error {
 	}
 	_, err = io.Copy(out, in)
 	status := filepath.Join(wal, "archive_status") // an incomplete segment must not be archived under this name
-	if err = errors.Join(err, out.Sync(), out.Close(), os.WriteFile(filepath.Join(status, name+".done"), nil, 0o600), syncDir(status)); err != nil {
+	if err = errors.Join(err, out.Sync(), out.Close(), os.WriteFile(filepath.Join(status, name+".done"), nil, 0o600), dbserver.SyncDir(status)); err != nil {
 		return errors.Join(err, os.Remove(out.Name()))
 	}
 	return os.Rename(out.Name(), path)

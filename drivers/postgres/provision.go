@@ -22,6 +22,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/internal/dbserver"
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/db/pglogin"
 )
@@ -415,7 +416,7 @@ func (d *Driver) create(ctx context.Context, ref drivers.Ref, p resourceDir, r *
 	if err := os.Rename(p.copy(), p.Data()); err != nil {
 		return err
 	}
-	return syncDir(p.String())
+	return dbserver.SyncDir(p.String())
 }
 
 // initCluster runs initdb and creates Forestall's role. It uses single-user mode, so no server

@@ -5,6 +5,8 @@ import (
 	"io/fs"
 	"os"
 
+	"github.com/forestall/forestall/drivers/internal/adoption"
+	"github.com/forestall/forestall/drivers/internal/dbserver"
 	"github.com/forestall/forestall/drivers/internal/prereq"
 	"github.com/forestall/forestall/drivers/owned"
 )
@@ -17,7 +19,7 @@ func (ad adopted) staging() string { return ad.Data + ".forestall-copy" }
 // stageCopy links p.copy to an empty directory beside the data directory. It fails if
 // the data directory cannot be renamed.
 func (ad adopted) stageCopy(p resourceDir, a owned.Account) error {
-	if !onParentFileSystem(ad.Data) {
+	if !adoption.OnParentFileSystem(ad.Data) {
 		return errors.New(ad.Data + " is missing or is a mount point")
 	}
 	if err := saveHostFiles(p, ad.files(), a); err != nil {
@@ -48,7 +50,7 @@ func installCopy(p resourceDir, r *record, a owned.Account) error {
 		if err != nil {
 			return err
 		}
-		return errors.Join(os.Rename(ad.staging(), ad.Data), syncDir(ad.Data+"/.."))
+		return errors.Join(os.Rename(ad.staging(), ad.Data), dbserver.SyncDir(ad.Data+"/.."))
 	})
 	if err != nil {
 		return err
@@ -57,5 +59,5 @@ func installCopy(p resourceDir, r *record, a owned.Account) error {
 	if err := r.change(p, func(r *record) { r.Adopted = &ad }); err != nil {
 		return err
 	}
-	return errors.Join(os.Remove(p.copy()), os.Symlink(ad.Data, p.Data()), syncDir(p.String()))
+	return errors.Join(os.Remove(p.copy()), os.Symlink(ad.Data, p.Data()), dbserver.SyncDir(p.String()))
 }

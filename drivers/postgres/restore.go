@@ -11,6 +11,8 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/internal/adoption"
+	"github.com/forestall/forestall/drivers/internal/dbserver"
 	"github.com/forestall/forestall/drivers/internal/prereq"
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/host/procset"
@@ -46,7 +48,7 @@ func (d *Driver) planRestore(ctx context.Context, ref *drivers.Ref, target fores
 	switch {
 	case stanza == nil:
 		return plan, r, errors.New("the group has no backup repository; set postgres.pgbackrest")
-	case r.Adopted != nil && !onParentFileSystem(data):
+	case r.Adopted != nil && !adoption.OnParentFileSystem(data):
 		return plan, r, fmt.Errorf("%s is missing or is a mount point, so it cannot be renamed; switch over to another member first", data)
 	}
 	if err := checkRunningPrimary(ctx, *ref, p, r, target); err != nil {
@@ -145,7 +147,7 @@ func (d *Driver) stageRestore(ctx context.Context, ref drivers.Ref, target fores
 			return "", err
 		}
 	}
-	return outcome, errors.Join(os.Rename(stage.copy(), stage.Data()), syncDir(stage.String()), syncDir(filepath.Dir(stage.String())))
+	return outcome, errors.Join(os.Rename(stage.copy(), stage.Data()), dbserver.SyncDir(stage.String()), dbserver.SyncDir(filepath.Dir(stage.String())))
 }
 
 // DiscardRestore implements drivers.Restorer.
@@ -238,7 +240,7 @@ func (d *Driver) swapData(ctx context.Context, ref drivers.Ref, p resourceDir, r
 	} else if !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
-	return errors.Join(os.Rename(recovered, data), syncDir(filepath.Dir(data)))
+	return errors.Join(os.Rename(recovered, data), dbserver.SyncDir(filepath.Dir(data)))
 }
 
 // prepareSwap gives the recovered copy the server's current configuration and its start-up block.

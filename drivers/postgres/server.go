@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -14,10 +13,9 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/internal/dbserver"
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/host/procset"
 )
@@ -104,21 +102,7 @@ func (d *Driver) layOut(ctx context.Context, ref drivers.Ref, p resourceDir) (ow
 	if err != nil {
 		return a, err
 	}
-	for dir, mode := range map[string]fs.FileMode{p.Run(): 0o700, p.Log(): 0o700} {
-		if err := os.MkdirAll(dir, mode); err != nil {
-			return a, err
-		}
-		if err := os.Chmod(dir, mode); err != nil { // the umask may have removed permissions
-			return a, err
-		}
-	}
-	if err := errors.Join(a.Own(p.Run()), protectConf(p, a)); err != nil {
-		return a, err
-	}
-	if err := os.Chmod(p.String(), 0o711); err != nil { // the server's user can traverse the directory but not list it
-		return a, err
-	}
-	if err := a.Enter(p.String()); err != nil {
+	if err := dbserver.LayOut(p.Place, a); err != nil {
 		return a, err
 	}
 	_, missing := os.Stat(filepath.Join(p.Run(), passFile))
@@ -146,23 +130,14 @@ func writePassFile(spec *forestall.PostgresSpec, p resourceDir, a owned.Account,
 	return a.Write(p.Run(), passFile, []byte(line))
 }
 
-// command returns a command that runs a PostgreSQL program or a hook as the server's user. The
-// process has an environment variable that marks it as the resource's, inherits none of the
-// agent's environment, and is killed when ctx ends.
+// command returns a command that runs a PostgreSQL program or a hook as the server's user.
 func (d *Driver) command(ctx context.Context, ref drivers.Ref, p resourceDir, a owned.Account, args ...string) *exec.Cmd {
 	path := args[0]
 	if !filepath.IsAbs(path) {
 		path = filepath.Join(ref.Spec.Postgres.BinDir, path)
 	}
-	cmd := exec.CommandContext(ctx, path, args[1:]...)
-	cmd.Dir = "/"
-	cmd.Env = []string{
-		"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL=C.UTF-8", "TZ=UTC", "PGPASSFILE=" + filepath.Join(p.Run(), passFile), "PGCONNECT_TIMEOUT=5",
-		p.Marker(), "FORESTALL_RESOURCE=" + string(ref.Resource), "FORESTALL_GROUP=" + string(ref.Group),
-	}
-	cmd.SysProcAttr = a.Attributes()
-	cmd.Cancel = func() error { return unix.Kill(-cmd.Process.Pid, unix.SIGKILL) } // kill the whole process group
-	cmd.WaitDelay = time.Second
+	cmd := dbserver.Command(ctx, ref, p.Place, a, path, args[1:]...)
+	cmd.Env = append(cmd.Env, "TZ=UTC", "PGPASSFILE="+filepath.Join(p.Run(), passFile), "PGCONNECT_TIMEOUT=5")
 	return cmd
 }
 

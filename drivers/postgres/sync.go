@@ -3,13 +3,13 @@ package postgres
 import (
 	"context"
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/internal/dbserver"
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/db/pglogin"
 )
@@ -83,21 +83,6 @@ func parseSyncSettings(names, commit string, weaker []string) (*forestall.SyncSe
 	return &s, weaker
 }
 
-// normalizeSyncSet validates a synchronous standby set, and sorts and deduplicates its
-// members.
-func normalizeSyncSet(ref drivers.Ref, want forestall.SyncSet) (forestall.SyncSet, error) {
-	s := forestall.SyncSet{K: want.K, Members: slices.Compact(slices.Sorted(slices.Values(want.Members)))}
-	switch {
-	case s.K < 0 || s.K > len(s.Members) || s.K == 0 && len(s.Members) > 0:
-		return s, fmt.Errorf("cannot require %d synchronous standbys from a set of %d: %w", want.K, len(s.Members), forestall.ErrInvalid)
-	case slices.Contains(s.Members, ref.Resource):
-		return s, fmt.Errorf("%s cannot be its own synchronous standby: %w", ref.Resource, forestall.ErrInvalid)
-	case strings.ContainsAny(quoted(s.Members), "\n\x00'\\") || strings.Count(quoted(s.Members), `"`) != 2*len(s.Members):
-		return s, fmt.Errorf("the synchronous standby set %s contains an invalid resource ID: %w", s, forestall.ErrInvalid)
-	}
-	return s, nil
-}
-
 // Synchronize implements drivers.Synchronizer. It sets the synchronous standbys and
 // returns once every later commit is known to wait for them. It is idempotent. If it
 // is interrupted, commits wait for the old set, the new set or more. A standby or a
@@ -112,7 +97,7 @@ func (d *Driver) Synchronize(ctx context.Context, ref drivers.Ref, want forestal
 	}
 	res := drivers.Result{Address: r.Address(ref.Host)}
 	began := time.Now()
-	if want, err = normalizeSyncSet(ref, want); err == nil {
+	if want, err = dbserver.NormalizeSyncSet(ref, want); err == nil {
 		res.Message, err = d.applySyncSet(ctx, ref, dirOf(ref), &r, want)
 	}
 	if err == nil {
@@ -133,7 +118,7 @@ func (d *Driver) presetSyncSet(ctx context.Context, ref drivers.Ref, r *record) 
 	if ref.Sync == nil || ref.Sync.K == 0 || r.Sync.K > 0 || r.Writer {
 		return nil
 	}
-	want, err := normalizeSyncSet(ref, *ref.Sync)
+	want, err := dbserver.NormalizeSyncSet(ref, *ref.Sync)
 	if err != nil {
 		return err
 	}

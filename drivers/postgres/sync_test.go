@@ -18,6 +18,7 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/conformance"
+	"github.com/forestall/forestall/drivers/internal/dbserver"
 	"github.com/forestall/forestall/internal/testkit/bitrot"
 )
 
@@ -56,7 +57,7 @@ func TestSynchronousStandbyNamesRoundTrip(t *testing.T) {
 		{K: 1, Members: []forestall.ResourceID{`a"`}},
 		{K: 2, Members: []forestall.ResourceID{"a", "a"}},
 	} {
-		if got, err := normalizeSyncSet(drivers.Ref{Resource: "me"}, bad); !errors.Is(err, forestall.ErrInvalid) {
+		if got, err := dbserver.NormalizeSyncSet(drivers.Ref{Resource: "me"}, bad); !errors.Is(err, forestall.ErrInvalid) {
 			t.Errorf("%+v is taken as %+v (%v)", bad, got, err)
 		}
 	}

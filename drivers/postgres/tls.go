@@ -3,7 +3,6 @@ package postgres
 import (
 	"bytes"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 
@@ -49,20 +48,4 @@ func installCertificate(spec *forestall.PostgresSpec, p resourceDir, a owned.Acc
 	default:
 		return a.Write(p.Run(), issuedPair, pair)
 	}
-}
-
-// protectConf lets only the server's Unix group read the configuration directory, because
-// settings may be secret. New files inherit that group, so the server can read them as soon as
-// they are created.
-func protectConf(p resourceDir, a owned.Account) error {
-	if err := os.MkdirAll(p.Conf(), 0o750); err != nil {
-		return err
-	}
-	if !a.SwitchTo {
-		return os.Chmod(p.Conf(), 0o750)
-	}
-	if err := os.Chown(p.Conf(), -1, a.GID); err != nil {
-		return err
-	}
-	return os.Chmod(p.Conf(), 0o750|fs.ModeSetgid)
 }

@@ -11,10 +11,9 @@ import (
 	"slices"
 	"strings"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/internal/adoption"
 	"github.com/forestall/forestall/drivers/internal/prereq"
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/db/pglogin"
@@ -69,7 +68,7 @@ func claimVolume(path, suffix string, a owned.Account) (dir string, err error) {
 			return err
 		}
 		candidates := []string{path, path + "." + suffix, filepath.Join(path, suffix)}
-		if !onParentFileSystem(path) {
+		if !adoption.OnParentFileSystem(path) {
 			candidates = slices.Delete(candidates, 1, 2)
 		}
 		for _, dir = range candidates {
@@ -86,13 +85,6 @@ func claimVolume(path, suffix string, a owned.Account) (dir string, err error) {
 		return "", fmt.Errorf("the primary keeps a tablespace or WAL in %s: %w; create it on this host as an empty directory owned by %s: %w", path, err, a.Name, forestall.ErrRefused)
 	}
 	return dir, nil
-}
-
-// onParentFileSystem reports whether dir exists and is not a mount point.
-func onParentFileSystem(dir string) bool {
-	var own, parent unix.Statx_t
-	return unix.Statx(unix.AT_FDCWD, dir, 0, 0, &own) == nil && unix.Statx(unix.AT_FDCWD, filepath.Dir(dir), 0, 0, &parent) == nil &&
-		own.Attributes&unix.STATX_ATTR_MOUNT_ROOT == 0 && own.Dev_major == parent.Dev_major && own.Dev_minor == parent.Dev_minor
 }
 
 // linkedVolumes lists the tablespace and WAL directories that a data directory links to.

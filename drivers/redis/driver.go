@@ -25,6 +25,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/internal/adoption"
 	"github.com/forestall/forestall/drivers/internal/contain"
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/db/redislogin"
@@ -818,7 +819,7 @@ func (d *Driver) checkReadiness(ctx context.Context, ref drivers.Ref, p resource
 // from redis.conf. It returns "" if none is.
 func missingWriteBlock(p resourceDir, r record) string {
 	if r.Adopted != nil {
-		if content, _, err := readOperatorFile(r.Adopted.Config); err == nil && !strings.Contains(content, writeBlock) {
+		if content, _, err := adoption.ReadFile(r.Adopted.Config); err == nil && !strings.Contains(content, writeBlock) {
 			return r.Adopted.Config + " lacks Forestall's write block, so a start outside Forestall could create a second primary"
 		}
 	}

@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/drivers/internal/adoption"
 	"github.com/forestall/forestall/drivers/owned"
-	"github.com/forestall/forestall/internal/host/command"
 	"github.com/forestall/forestall/internal/host/procset"
 	"github.com/forestall/forestall/internal/lazyregexp"
 )
@@ -58,35 +58,9 @@ func (in *inspection) checkProcess(q procset.Proc, others []procset.Proc) {
 	}
 }
 
-var serviceUnit = lazyregexp.New(`(?m)/([^/\s]+\.service)$`)
-
-// checkSupervisor looks for a program that would start the server again after a fence or a reboot.
 func (in *inspection) checkSupervisor(ctx context.Context, q procset.Proc) {
-	comm, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", q.Parent))
-	parent := strings.TrimSpace(string(comm))
-	if slices.Contains([]string{"supervisord", "runsv", "s6-supervise", "supervise", "supervise-daemo"}, parent) {
-		in.block("%s supervises the server and would restart it after a fence: run the server without it", parent)
-	}
-	cgroups, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", q.PID))
-	match := serviceUnit.FindSubmatch(cgroups)
-	if match == nil || parent != "systemd" {
-		return
-	}
-	unit := string(match[1])
-	out, err := command.New(ctx, []string{"systemctl", "show", "--property=MainPID,Restart,UnitFileState", "--", unit}).Output()
-	if err != nil {
-		in.block("cannot tell whether systemd would restart the server: systemctl show %s: %v", unit, err)
-		return
-	}
-	properties := strings.Fields(string(out))
-	if !slices.Contains(properties, "MainPID="+strconv.Itoa(q.PID)) {
-		return
-	}
-	if slices.Contains(properties, "UnitFileState=enabled") {
-		in.block("systemd starts the server at boot: run systemctl disable %s, which does not stop it", unit)
-	}
-	if !slices.Contains(properties, "Restart=no") {
-		in.block("systemd would restart the server after a fence: run systemctl edit %s and set Restart=no under [Service]", unit)
+	for _, f := range adoption.Supervision(ctx, q).Findings {
+		in.block("%s: %s", f.Found, f.Remedy)
 	}
 }
 
@@ -94,7 +68,7 @@ var renameCommand = lazyregexp.New(`(?im)^\s*rename-command\s`)
 
 func (in *inspection) checkFiles() {
 	path := in.found.Config
-	content, _, err := readOperatorFile(path)
+	content, _, err := adoption.ReadFile(path)
 	if err == nil {
 		err = unix.Access(filepath.Dir(path), unix.W_OK)
 	}
