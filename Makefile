@@ -54,7 +54,8 @@ deps: tools/node_modules/.stamp ## Install build and test dependencies (non-inte
 	@go version | awk '{ split(substr($$3, 3), v, "."); exit !(v[1] > 1 || v[2] >= 26) }' || \
 		{ echo "deps: $$(go version): install Go 1.26 or newer" >&2; exit 1; }
 	@tools/postgres.sh
-	@tools/unstarted.sh /usr/bin/redis-server:redis-server:redis-server /usr/sbin/haproxy:haproxy:haproxy /usr/bin/prometheus:prometheus:prometheus /usr/sbin/named:bind9:named
+	@tools/unstarted.sh /usr/bin/redis-server:redis-server:redis-server /usr/sbin/haproxy:haproxy:haproxy /usr/bin/prometheus:prometheus:prometheus /usr/sbin/named:bind9:named \
+		/usr/sbin/mariadbd:mariadb-server:mariadb /usr/bin/mariadb-backup:mariadb-backup:mariadb
 	@tools/apt-get.sh /usr/sbin/fence_dummy:fence-agents curl:curl jq:jq pgrep:procps dig:bind9-dnsutils /usr/sbin/snmpd:snmpd openssl:openssl /usr/lib/nagios/plugins/check_tcp:monitoring-plugins-basic
 	@tools/apt-get.sh /lib/systemd/systemd:systemd dbus-daemon:dbus ip:iproute2 /usr/sbin/nft:nftables javac:default-jdk-headless spin:spin
 	go mod download
@@ -154,7 +155,7 @@ upgrade-test: build ## Test a rolling upgrade from release FROM (the latest), an
 	tools/with-release.sh $(FROM) go test -tags grpcnotrace,smoke -count=1 -v -timeout 20m -run 'ReleasedDataOpensIntact|UpgradeAndDowngrade|AgentUpgradeKeeps|PgUpgrade' ./test/smoke
 
 .PHONY: test-versions
-test-versions: deps ## Test PostgreSQL 16 to 18, Redis 8 and Valkey from conda-forge (needs micromamba)
+test-versions: deps ## Test PostgreSQL 16 to 18, MySQL 8.0 and 8.4, Redis 8 and Valkey from conda-forge (needs micromamba)
 	tools/versions.sh $(VERSIONS)
 
 # Prints coverage. A failing scenario is minimized and printed as a file for

@@ -15,7 +15,7 @@ if [ "${1:-}" = --install-only ]; then
 	install_only=true
 	shift
 fi
-[ $# -gt 0 ] || set -- postgresql=16 postgresql=17 postgresql=18 redis-server=8 valkey-server=9
+[ $# -gt 0 ] || set -- postgresql=16 postgresql=17 postgresql=18 redis-server=8 valkey-server=9 mysql-server=8.0 mysql-server=8.4
 
 cache=${FORESTALL_VERSIONS_DIR:-/var/tmp/forestall-versions-$(id -u)}
 if [ "$1" = --prefix ]; then
@@ -47,6 +47,7 @@ for package in "$@"; do
 	echo "== testing $package"
 	case $package in
 	postgresql=*) FORESTALL_TEST_POSTGRES_BIN=$prefix/bin go test -count=1 -timeout=30m ./drivers/postgres ./probes/postgres ./internal/db/dbstats ./agent/evidence ;;
+	mysql-server=*) FORESTALL_TEST_MYSQL_SERVER=$prefix/bin/mysqld go test -count=1 -timeout=45m ./drivers/mysql ./internal/db/dbstats ;;
 	*) FORESTALL_TEST_REDIS_SERVER=$prefix/bin/${package%=*} go test -count=1 ./drivers/redis ./internal/db/dbstats ;;
 	esac || failed+=("$package")
 done

@@ -133,7 +133,8 @@ func data(d *forestall.DataState) *forestallpb.DataState {
 	return &forestallpb.DataState{
 		Role: string(d.Role), Received: position(d.Received), Replayed: position(d.Replayed), LagBytes: int64(d.LagBytes), Lag: Duration(d.Lag),
 		Source: d.Source, Unfenceable: d.Unfenceable, Synchronous: texts(d.Synchronous), Waits: synchrony(d.Waits), Unsynchronous: d.Unsynchronous, Mismatch: d.Mismatch,
-		Flushed: rekey[string](d.Flushed, position),
+		OffsetSize: int64(d.OffsetSize),
+		Flushed:    rekey[string](d.Flushed, position),
 	}
 }
 
@@ -167,7 +168,8 @@ func fromData(d *forestallpb.DataState) *forestall.DataState {
 		Role: forestall.Role(d.GetRole()), Received: fromPosition(d.GetReceived()), Replayed: fromPosition(d.GetReplayed()),
 		LagBytes: forestall.Bytes(d.GetLagBytes()), Lag: FromDuration(d.GetLag()), Source: d.GetSource(), Unfenceable: d.GetUnfenceable(),
 		Synchronous: ids(d.GetSynchronous()), Waits: fromSynchrony(d.GetWaits()), Unsynchronous: d.GetUnsynchronous(), Mismatch: d.GetMismatch(),
-		Flushed: rekey[forestall.ResourceID](d.GetFlushed(), fromPosition),
+		OffsetSize: forestall.Bytes(d.GetOffsetSize()),
+		Flushed:    rekey[forestall.ResourceID](d.GetFlushed(), fromPosition),
 	}
 }
 

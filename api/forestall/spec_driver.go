@@ -7,7 +7,7 @@ import (
 
 // driverTable lists every driver of this release. Each entry is declared next to the
 // driver's spec, in spec_driver_NAME.go.
-var driverTable = []*driverEntry{&processDriver, &postgresDriver, &redisDriver, &externalDriver, &systemdDriver, &libvirtDriver}
+var driverTable = []*driverEntry{&processDriver, &postgresDriver, &mysqlDriver, &redisDriver, &externalDriver, &systemdDriver, &libvirtDriver}
 
 // driverEntry declares one driver. Validation, defaults, probes, allow lists, spec diffs
 // and the configuration reference all read it. TestDriverDeclarationsAreComplete fails if

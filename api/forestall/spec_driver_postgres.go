@@ -142,16 +142,11 @@ const (
 	TerminateTransactions = "terminate"
 )
 
-// StrictSync is the sync_policy under which commits block until enough standbys are
-// available.
-const StrictSync = "strict"
-
 // DegradeAfter returns how long commits block before the writer may wait for fewer
 // standbys. It returns false if the policy is not degrade_after.
 func (p *PostgresSpec) DegradeAfter() (time.Duration, bool) {
-	text, ok := strings.CutPrefix(p.SyncPolicy, "degrade_after ")
-	d, err := ParseDuration(strings.TrimSpace(text))
-	return d.D(), ok && err == nil
+	policy := syncPolicyOf(p.Sync, p.SyncPolicy)
+	return policy.DegradeAfter, policy.Degrades
 }
 
 func (p *PostgresSpec) withDefaults() *PostgresSpec {
@@ -226,11 +221,7 @@ func (s GroupSpec) validatePostgres(f *fieldChecker) {
 			f.add(fmt.Sprintf("postgres.hba[%d]", i), "...", "use exactly one pg_hba.conf line per entry")
 		}
 	}
-	for i, r := range s.Standbys {
-		if r.Tier == Cold {
-			f.add(fmt.Sprintf("standbys[%d].tier", i), r.Tier, "use warm or hot: a cold standby has no data, so it cannot replace a lost primary")
-		}
-	}
+	s.rejectColdStandbys(f)
 	f.sizeInRange("postgres.copy_rate", p.CopyRate, 32<<10, 1<<30)
 	f.sizeInRange("postgres.max_lag", p.MaxLag, 1, math.MaxInt64)
 	f.sizeInRange("postgres.max_slot_wal", p.MaxSlotWAL, 32<<20, 1<<50)
@@ -253,25 +244,9 @@ func (s GroupSpec) validatePostgres(f *fieldChecker) {
 
 // validateSync rejects synchronous replication settings that the group cannot satisfy.
 func (s GroupSpec) validateSync(f *fieldChecker, p *PostgresSpec) {
-	f.inRange("postgres.sync", p.Sync, 0, 8)
+	s.validateSyncPolicy(f, "postgres", p.Sync, p.SyncPolicy)
 	if p.Sync == 0 {
-		if p.SyncPolicy != "" {
-			f.add("postgres.sync_policy", p.SyncPolicy, "remove this field, or set postgres.sync to the number of synchronous standbys")
-		}
 		return
-	}
-	strict := p.SyncPolicy == "" || p.SyncPolicy == StrictSync
-	if d, ok := p.DegradeAfter(); !strict && (!ok || d < time.Second || d > 24*time.Hour) {
-		f.add("postgres.sync_policy", p.SyncPolicy, "use strict, or degrade_after and a duration in [1s, 24h], such as degrade_after 30s")
-	}
-	permanent := 0
-	for _, r := range s.Standbys {
-		if r.When.Always && r.Tier != Warm && !r.Options().NoSync { // a warm standby is stopped, so it cannot acknowledge commits
-			permanent += max(r.Count, 1)
-		}
-	}
-	if permanent < p.Sync {
-		f.add("postgres.sync", p.Sync, fmt.Sprintf("exceeds the number of permanent hot standbys that may be synchronous (%d); lower it, or add standbys with when.always", permanent))
 	}
 	for name, value := range p.Settings { // setting names are case-insensitive
 		if strings.EqualFold(name, "synchronous_commit") && !slices.Contains([]string{"on", "remote_apply"}, value) {
@@ -300,11 +275,8 @@ const TLSIssued = "issued"
 
 func (s GroupSpec) postgresCapabilities(c Capabilities) Capabilities {
 	if p := s.Postgres; p != nil {
-		c.Adopt, c.AdoptReplicas, c.Sync.Standbys = p.Adopt, p.AdoptReplicas, p.Sync
+		c.Adopt, c.AdoptReplicas, c.Sync = p.Adopt, p.AdoptReplicas, syncPolicyOf(p.Sync, p.SyncPolicy)
 		c.Backups, c.FromBackup, c.ExternalPrimary = p.PgBackRest != nil, p.Restore != nil, p.StandbyOf
-		if p.SyncPolicy != "" && p.SyncPolicy != StrictSync {
-			c.Sync.DegradeAfter, c.Sync.Degrades = p.DegradeAfter()
-		}
 	}
 	return c
 }

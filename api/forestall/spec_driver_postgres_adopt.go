@@ -25,9 +25,10 @@ func (s GroupSpec) validateAdoption(f *fieldChecker) {
 		}
 		return
 	}
-	p.Adopt.validate(f, "postgres.adopt")
+	const query = "SHOW data_directory"
+	p.Adopt.validate(f, "postgres.adopt", query)
 	for i, r := range p.AdoptReplicas {
-		r.validate(f, fmt.Sprintf("postgres.adopt_replicas[%d]", i))
+		r.validate(f, fmt.Sprintf("postgres.adopt_replicas[%d]", i), query)
 	}
 	s.validateAdoptedReplicas(f, "postgres.adopt_replicas", *p.Adopt, p.AdoptReplicas)
 }
@@ -52,12 +53,12 @@ func (s GroupSpec) validateAdoptedReplicas(f *fieldChecker, field string, primar
 	}
 }
 
-func (a AdoptSpec) validate(f *fieldChecker, field string) {
+func (a AdoptSpec) validate(f *fieldChecker, field, dataDirQuery string) {
 	if a.Node == "" {
 		f.missing(field+".node", "name the node on which the server runs")
 	}
 	if !strings.HasPrefix(a.DataDir, "/") {
-		f.add(field+".data_dir", a.DataDir, "use the absolute path that SHOW data_directory returns")
+		f.add(field+".data_dir", a.DataDir, "use the absolute path that "+dataDirQuery+" returns")
 	}
 	f.inRange(field+".port", a.Port, 0, 65535)
 }

@@ -11,7 +11,7 @@ import (
 )
 
 func TestUnknownDriverGetsSafeCapabilities(t *testing.T) {
-	if c := (GroupSpec{Driver: "mysql"}).Capabilities(); !c.HoldsData || c.Fenceable || c.Synchronous {
+	if c := (GroupSpec{Driver: "oracle"}).Capabilities(); !c.HoldsData || c.Fenceable || c.Synchronous {
 		t.Errorf("got %+v", c)
 	}
 }

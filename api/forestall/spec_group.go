@@ -39,7 +39,7 @@ type GroupSpec struct {
 	// Workload selects the scoring model, together with the kind. Default: the driver's
 	// name.
 	Workload string `json:"workload,omitempty"`
-	// Driver is the driver that runs the workload: external, systemd, process, libvirt, postgres or redis. Required.
+	// Driver is the driver that runs the workload: external, systemd, process, libvirt, postgres, mysql or redis. Required.
 	Driver string `json:"driver"`
 	// WriterPolicy is either single (one fenced primary) or multi (several active
 	// instances). Default: single.
@@ -75,6 +75,8 @@ type GroupSpec struct {
 	Process *ProcessSpec `json:"process,omitempty"`
 	// Postgres configures the postgres driver.
 	Postgres *PostgresSpec `json:"postgres,omitempty"`
+	// MySQL configures the mysql driver, for MySQL and MariaDB.
+	MySQL *MySQLSpec `json:"mysql,omitempty"`
 	// Redis configures the redis driver.
 	Redis *RedisSpec `json:"redis,omitempty"`
 	// Libvirt configures the libvirt driver.

@@ -92,7 +92,7 @@ func (s GroupSpec) validateRouting(f *fieldChecker) {
 	if l.ProxyProtocol != "" {
 		oneOf(f, "listen.proxy_protocol", l.ProxyProtocol, ProxyProtocolV1, ProxyProtocolV2)
 		if s.replicates() || l.Protocol == ProtocolPostgres {
-			f.add("listen.proxy_protocol", l.ProxyProtocol, "remove this field; PostgreSQL and Redis do not accept the PROXY protocol")
+			f.add("listen.proxy_protocol", l.ProxyProtocol, "remove this field; the database drivers do not support the PROXY protocol")
 		}
 	}
 }

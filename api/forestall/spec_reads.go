@@ -73,7 +73,7 @@ func (s GroupSpec) validateReads(f *fieldChecker) {
 	if s.Listen != nil && s.Listen.ReadOnly != nil {
 		r := s.Listen.ReadOnly
 		if !s.replicates() {
-			f.add("listen.read_only", r.Address, "remove this section; only the postgres and redis drivers have readable standbys")
+			f.add("listen.read_only", r.Address, "remove this section; only the postgres, mysql and redis drivers have readable standbys")
 		}
 		if !isHostPort(r.Address) || strings.Contains(r.Address, "$") {
 			f.add("listen.read_only.address", r.Address, "use host:port with a fixed port, such as 127.0.0.1:6433")
@@ -83,7 +83,7 @@ func (s GroupSpec) validateReads(f *fieldChecker) {
 	}
 	if r := s.RoleChecks; r != nil {
 		if !s.replicates() {
-			f.add("role_checks", r.Address, "remove this section; only the postgres and redis drivers have role checks")
+			f.add("role_checks", r.Address, "remove this section; only the postgres, mysql and redis drivers have role checks")
 		}
 		if a := r.AddressOn("host"); !isHostPort(a) || strings.Contains(a, "$") {
 			f.add("role_checks.address", r.Address, "use host:port with a fixed port, such as ${host}:8008 or 0.0.0.0:8008")
@@ -92,4 +92,4 @@ func (s GroupSpec) validateReads(f *fieldChecker) {
 }
 
 // replicates reports whether the group's standbys report a replication position.
-func (s GroupSpec) replicates() bool { return s.Postgres != nil || s.Redis != nil }
+func (s GroupSpec) replicates() bool { return s.Postgres != nil || s.MySQL != nil || s.Redis != nil }

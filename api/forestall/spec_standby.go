@@ -47,7 +47,7 @@ type StandbyRule struct {
 	NoPromotion bool `json:"no_promotion,omitempty"`
 	// NoSync keeps these standbys out of the synchronous standby set. Default: false.
 	NoSync bool `json:"no_sync,omitempty"`
-	// Delay is how long these PostgreSQL standbys wait before they replay a commit. It
+	// Delay is how long these PostgreSQL or MySQL standbys wait before they replay a commit. It
 	// implies no_promotion. Default: no delay.
 	Delay Duration `json:"delay,omitempty"`
 }

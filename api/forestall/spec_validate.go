@@ -152,6 +152,7 @@ func (s GroupSpec) ValidateNew() error {
 	f := &fieldChecker{}
 	f.list, _ = s.Validate().(FieldErrors)
 	s.validateDelaySetting(f)
+	s.rejectSourceDelay(f)
 	about := func(field string) func(*FieldError) bool {
 		return func(e *FieldError) bool { return e.Field == field }
 	}

@@ -9,7 +9,7 @@ type Workload struct {
 	Name    string     `json:"name"`              // as the host's own tools show it
 	Spec    *GroupSpec `json:"spec,omitempty"`    // adopts the workload; nil if it is skipped
 	Skipped string     `json:"skipped,omitempty"` // why it cannot be adopted, with the remedy
-	Type    string     `json:"type,omitempty"`    // postgres, redis, systemd or libvirt
+	Type    string     `json:"type,omitempty"`    // postgres, mysql, redis, systemd or libvirt
 	Nodes   []NodeID   `json:"nodes,omitempty"`   // where it runs
 	Notes   []string   `json:"notes,omitempty"`   // what the operator must still check or supply
 }

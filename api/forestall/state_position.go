@@ -6,12 +6,12 @@ import (
 )
 
 // Position is a replication position: a log offset on a timeline. The timeline
-// increases with each promotion. For PostgreSQL, the offset is the LSN. The zero value
+// increases with each promotion. For PostgreSQL, the offset is the LSN; for MySQL, it counts transactions. The zero value
 // means unknown and sorts first. Only drivers know what the fields mean; other code compares
 // positions through the methods.
 type Position struct {
 	Timeline uint32 `json:"timeline"`
-	Offset   uint64 `json:"offset"` // bytes
+	Offset   uint64 `json:"offset"` // in units of DataState.OffsetSize
 }
 
 // Known reports whether p is not the zero value.
@@ -36,6 +36,7 @@ func (p Position) Contains(q Position) bool {
 }
 
 // Behind estimates how much log a copy at p lacks to reach q. It is 0 unless q is further.
+// It assumes that offsets count bytes; see DataState.LogSize.
 func (p Position) Behind(q Position) Bytes { return Bytes(q.Offset - min(q.Offset, p.Offset)) }
 
 // TimelineStart returns the lowest position on the timeline of p.
@@ -74,7 +75,13 @@ type DataState struct {
 	// Unfenceable explains why this writer could be restarted as a writer outside
 	// Forestall (safety rule 1). It is empty if that is prevented.
 	Unfenceable string `json:"unfenceable,omitempty"`
-	// Mismatch describes an extension or collation that a standby's host does not provide as the
-	// primary's does. It is empty if none is known.
+	// Mismatch describes how a standby differs from the primary, such as by a missing extension
+	// or an errant transaction. It is empty if no difference is known.
 	Mismatch string `json:"mismatch,omitempty"`
+	// OffsetSize is a writer's estimate of the log that one unit of Position.Offset stands for. It
+	// is 0 if offsets count bytes.
+	OffsetSize Bytes `json:"offset_size,omitempty"`
 }
+
+// LogSize estimates the size of a writer's log between two positions. It is 0 unless to is further.
+func (d DataState) LogSize(from, to Position) Bytes { return from.Behind(to) * max(d.OffsetSize, 1) }

@@ -883,6 +883,7 @@ type GroupSpec struct {
 	Policy        *Policy                `protobuf:"bytes,15,opt,name=policy,proto3" json:"policy,omitempty"`
 	Postgres      *PostgresSpec          `protobuf:"bytes,20,opt,name=postgres,proto3" json:"postgres,omitempty"`
 	Redis         *RedisSpec             `protobuf:"bytes,21,opt,name=redis,proto3" json:"redis,omitempty"`
+	Mysql         *MySQLSpec             `protobuf:"bytes,650,opt,name=mysql,proto3" json:"mysql,omitempty"`
 	External      *ExternalSpec          `protobuf:"bytes,30,opt,name=external,proto3" json:"external,omitempty"`
 	Systemd       *SystemdSpec           `protobuf:"bytes,31,opt,name=systemd,proto3" json:"systemd,omitempty"`
 	DependsOn     []string               `protobuf:"bytes,25,rep,name=depends_on,json=dependsOn,proto3" json:"depends_on,omitempty"` // groups that must run in the same environment and move first
@@ -1050,6 +1051,13 @@ func (x *GroupSpec) GetPostgres() *PostgresSpec {
 func (x *GroupSpec) GetRedis() *RedisSpec {
 	if x != nil {
 		return x.Redis
+	}
+	return nil
+}
+
+func (x *GroupSpec) GetMysql() *MySQLSpec {
+	if x != nil {
+		return x.Mysql
 	}
 	return nil
 }
@@ -1934,6 +1942,163 @@ func (x *AdoptSpec) GetPort() int32 {
 	return 0
 }
 
+// MySQLSpec configures the driver for MySQL and MariaDB.
+type MySQLSpec struct {
+	state             protoimpl.MessageState `protogen:"open.v1"`
+	Server            string                 `protobuf:"bytes,1,opt,name=server,proto3" json:"server,omitempty"`
+	OsUser            string                 `protobuf:"bytes,2,opt,name=os_user,json=osUser,proto3" json:"os_user,omitempty"`
+	Port              int32                  `protobuf:"varint,3,opt,name=port,proto3" json:"port,omitempty"`
+	PasswordFile      string                 `protobuf:"bytes,4,opt,name=password_file,json=passwordFile,proto3" json:"password_file,omitempty"`
+	Settings          map[string]string      `protobuf:"bytes,5,rep,name=settings,proto3" json:"settings,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	BinlogDir         string                 `protobuf:"bytes,6,opt,name=binlog_dir,json=binlogDir,proto3" json:"binlog_dir,omitempty"`
+	CopyRate          int64                  `protobuf:"varint,7,opt,name=copy_rate,json=copyRate,proto3" json:"copy_rate,omitempty"`
+	MaxLag            int64                  `protobuf:"varint,8,opt,name=max_lag,json=maxLag,proto3" json:"max_lag,omitempty"`
+	MaxRetainedBinlog int64                  `protobuf:"varint,9,opt,name=max_retained_binlog,json=maxRetainedBinlog,proto3" json:"max_retained_binlog,omitempty"`
+	DrainFor          *durationpb.Duration   `protobuf:"bytes,10,opt,name=drain_for,json=drainFor,proto3" json:"drain_for,omitempty"`
+	StopGrace         *durationpb.Duration   `protobuf:"bytes,11,opt,name=stop_grace,json=stopGrace,proto3" json:"stop_grace,omitempty"`
+	Sync              int32                  `protobuf:"varint,12,opt,name=sync,proto3" json:"sync,omitempty"`
+	SyncPolicy        string                 `protobuf:"bytes,13,opt,name=sync_policy,json=syncPolicy,proto3" json:"sync_policy,omitempty"`
+	Adopt             *AdoptSpec             `protobuf:"bytes,14,opt,name=adopt,proto3" json:"adopt,omitempty"`
+	AdoptReplicas     []*AdoptSpec           `protobuf:"bytes,15,rep,name=adopt_replicas,json=adoptReplicas,proto3" json:"adopt_replicas,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
+}
+
+func (x *MySQLSpec) Reset() {
+	*x = MySQLSpec{}
+	mi := &file_forestall_v1_types_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MySQLSpec) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MySQLSpec) ProtoMessage() {}
+
+func (x *MySQLSpec) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MySQLSpec.ProtoReflect.Descriptor instead.
+func (*MySQLSpec) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *MySQLSpec) GetServer() string {
+	if x != nil {
+		return x.Server
+	}
+	return ""
+}
+
+func (x *MySQLSpec) GetOsUser() string {
+	if x != nil {
+		return x.OsUser
+	}
+	return ""
+}
+
+func (x *MySQLSpec) GetPort() int32 {
+	if x != nil {
+		return x.Port
+	}
+	return 0
+}
+
+func (x *MySQLSpec) GetPasswordFile() string {
+	if x != nil {
+		return x.PasswordFile
+	}
+	return ""
+}
+
+func (x *MySQLSpec) GetSettings() map[string]string {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
+func (x *MySQLSpec) GetBinlogDir() string {
+	if x != nil {
+		return x.BinlogDir
+	}
+	return ""
+}
+
+func (x *MySQLSpec) GetCopyRate() int64 {
+	if x != nil {
+		return x.CopyRate
+	}
+	return 0
+}
+
+func (x *MySQLSpec) GetMaxLag() int64 {
+	if x != nil {
+		return x.MaxLag
+	}
+	return 0
+}
+
+func (x *MySQLSpec) GetMaxRetainedBinlog() int64 {
+	if x != nil {
+		return x.MaxRetainedBinlog
+	}
+	return 0
+}
+
+func (x *MySQLSpec) GetDrainFor() *durationpb.Duration {
+	if x != nil {
+		return x.DrainFor
+	}
+	return nil
+}
+
+func (x *MySQLSpec) GetStopGrace() *durationpb.Duration {
+	if x != nil {
+		return x.StopGrace
+	}
+	return nil
+}
+
+func (x *MySQLSpec) GetSync() int32 {
+	if x != nil {
+		return x.Sync
+	}
+	return 0
+}
+
+func (x *MySQLSpec) GetSyncPolicy() string {
+	if x != nil {
+		return x.SyncPolicy
+	}
+	return ""
+}
+
+func (x *MySQLSpec) GetAdopt() *AdoptSpec {
+	if x != nil {
+		return x.Adopt
+	}
+	return nil
+}
+
+func (x *MySQLSpec) GetAdoptReplicas() []*AdoptSpec {
+	if x != nil {
+		return x.AdoptReplicas
+	}
+	return nil
+}
+
 type RedisSpec struct {
 	state              protoimpl.MessageState `protogen:"open.v1"`
 	Server             string                 `protobuf:"bytes,1,opt,name=server,proto3" json:"server,omitempty"`
@@ -1957,7 +2122,7 @@ type RedisSpec struct {
 
 func (x *RedisSpec) Reset() {
 	*x = RedisSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[15]
+	mi := &file_forestall_v1_types_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1969,7 +2134,7 @@ func (x *RedisSpec) String() string {
 func (*RedisSpec) ProtoMessage() {}
 
 func (x *RedisSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[15]
+	mi := &file_forestall_v1_types_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1982,7 +2147,7 @@ func (x *RedisSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedisSpec.ProtoReflect.Descriptor instead.
 func (*RedisSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{15}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *RedisSpec) GetServer() string {
@@ -2095,7 +2260,7 @@ type RedisTLS struct {
 
 func (x *RedisTLS) Reset() {
 	*x = RedisTLS{}
-	mi := &file_forestall_v1_types_proto_msgTypes[16]
+	mi := &file_forestall_v1_types_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2107,7 +2272,7 @@ func (x *RedisTLS) String() string {
 func (*RedisTLS) ProtoMessage() {}
 
 func (x *RedisTLS) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[16]
+	mi := &file_forestall_v1_types_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2120,7 +2285,7 @@ func (x *RedisTLS) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedisTLS.ProtoReflect.Descriptor instead.
 func (*RedisTLS) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{16}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *RedisTLS) GetCertFile() string {
@@ -2157,7 +2322,7 @@ type RedisAdoptSpec struct {
 
 func (x *RedisAdoptSpec) Reset() {
 	*x = RedisAdoptSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[17]
+	mi := &file_forestall_v1_types_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2169,7 +2334,7 @@ func (x *RedisAdoptSpec) String() string {
 func (*RedisAdoptSpec) ProtoMessage() {}
 
 func (x *RedisAdoptSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[17]
+	mi := &file_forestall_v1_types_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2182,7 +2347,7 @@ func (x *RedisAdoptSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedisAdoptSpec.ProtoReflect.Descriptor instead.
 func (*RedisAdoptSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{17}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *RedisAdoptSpec) GetNode() string {
@@ -2227,7 +2392,7 @@ type ExternalSpec struct {
 
 func (x *ExternalSpec) Reset() {
 	*x = ExternalSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[18]
+	mi := &file_forestall_v1_types_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2239,7 +2404,7 @@ func (x *ExternalSpec) String() string {
 func (*ExternalSpec) ProtoMessage() {}
 
 func (x *ExternalSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[18]
+	mi := &file_forestall_v1_types_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2252,7 +2417,7 @@ func (x *ExternalSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExternalSpec.ProtoReflect.Descriptor instead.
 func (*ExternalSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{18}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ExternalSpec) GetEndpoints() []*ExternalEndpoint {
@@ -2307,7 +2472,7 @@ type ExternalEndpoint struct {
 
 func (x *ExternalEndpoint) Reset() {
 	*x = ExternalEndpoint{}
-	mi := &file_forestall_v1_types_proto_msgTypes[19]
+	mi := &file_forestall_v1_types_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2319,7 +2484,7 @@ func (x *ExternalEndpoint) String() string {
 func (*ExternalEndpoint) ProtoMessage() {}
 
 func (x *ExternalEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[19]
+	mi := &file_forestall_v1_types_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2332,7 +2497,7 @@ func (x *ExternalEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExternalEndpoint.ProtoReflect.Descriptor instead.
 func (*ExternalEndpoint) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{19}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ExternalEndpoint) GetAddress() string {
@@ -2411,7 +2576,7 @@ type SNMPSpec struct {
 
 func (x *SNMPSpec) Reset() {
 	*x = SNMPSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[20]
+	mi := &file_forestall_v1_types_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2423,7 +2588,7 @@ func (x *SNMPSpec) String() string {
 func (*SNMPSpec) ProtoMessage() {}
 
 func (x *SNMPSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[20]
+	mi := &file_forestall_v1_types_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2436,7 +2601,7 @@ func (x *SNMPSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SNMPSpec.ProtoReflect.Descriptor instead.
 func (*SNMPSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{20}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *SNMPSpec) GetCommunityFile() string {
@@ -2527,7 +2692,7 @@ type SystemdSpec struct {
 
 func (x *SystemdSpec) Reset() {
 	*x = SystemdSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[21]
+	mi := &file_forestall_v1_types_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2539,7 +2704,7 @@ func (x *SystemdSpec) String() string {
 func (*SystemdSpec) ProtoMessage() {}
 
 func (x *SystemdSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[21]
+	mi := &file_forestall_v1_types_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2552,7 +2717,7 @@ func (x *SystemdSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SystemdSpec.ProtoReflect.Descriptor instead.
 func (*SystemdSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{21}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *SystemdSpec) GetUnits() []*SystemdUnit {
@@ -2582,7 +2747,7 @@ type SystemdUnit struct {
 
 func (x *SystemdUnit) Reset() {
 	*x = SystemdUnit{}
-	mi := &file_forestall_v1_types_proto_msgTypes[22]
+	mi := &file_forestall_v1_types_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2594,7 +2759,7 @@ func (x *SystemdUnit) String() string {
 func (*SystemdUnit) ProtoMessage() {}
 
 func (x *SystemdUnit) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[22]
+	mi := &file_forestall_v1_types_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2607,7 +2772,7 @@ func (x *SystemdUnit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SystemdUnit.ProtoReflect.Descriptor instead.
 func (*SystemdUnit) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{22}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *SystemdUnit) GetName() string {
@@ -2653,7 +2818,7 @@ type RedisUser struct {
 
 func (x *RedisUser) Reset() {
 	*x = RedisUser{}
-	mi := &file_forestall_v1_types_proto_msgTypes[23]
+	mi := &file_forestall_v1_types_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2665,7 +2830,7 @@ func (x *RedisUser) String() string {
 func (*RedisUser) ProtoMessage() {}
 
 func (x *RedisUser) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[23]
+	mi := &file_forestall_v1_types_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2678,7 +2843,7 @@ func (x *RedisUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedisUser.ProtoReflect.Descriptor instead.
 func (*RedisUser) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{23}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *RedisUser) GetName() string {
@@ -2713,7 +2878,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_forestall_v1_types_proto_msgTypes[24]
+	mi := &file_forestall_v1_types_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2725,7 +2890,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[24]
+	mi := &file_forestall_v1_types_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2738,7 +2903,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{24}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Limits) GetMemory() int64 {
@@ -2776,7 +2941,7 @@ type HTTPCheck struct {
 
 func (x *HTTPCheck) Reset() {
 	*x = HTTPCheck{}
-	mi := &file_forestall_v1_types_proto_msgTypes[25]
+	mi := &file_forestall_v1_types_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2788,7 +2953,7 @@ func (x *HTTPCheck) String() string {
 func (*HTTPCheck) ProtoMessage() {}
 
 func (x *HTTPCheck) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[25]
+	mi := &file_forestall_v1_types_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2801,7 +2966,7 @@ func (x *HTTPCheck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HTTPCheck.ProtoReflect.Descriptor instead.
 func (*HTTPCheck) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{25}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *HTTPCheck) GetMethod() string {
@@ -2859,7 +3024,7 @@ type MetricsSpec struct {
 
 func (x *MetricsSpec) Reset() {
 	*x = MetricsSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[26]
+	mi := &file_forestall_v1_types_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2871,7 +3036,7 @@ func (x *MetricsSpec) String() string {
 func (*MetricsSpec) ProtoMessage() {}
 
 func (x *MetricsSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[26]
+	mi := &file_forestall_v1_types_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2884,7 +3049,7 @@ func (x *MetricsSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricsSpec.ProtoReflect.Descriptor instead.
 func (*MetricsSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{26}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *MetricsSpec) GetPath() string {
@@ -2932,7 +3097,7 @@ type MetricLimit struct {
 
 func (x *MetricLimit) Reset() {
 	*x = MetricLimit{}
-	mi := &file_forestall_v1_types_proto_msgTypes[27]
+	mi := &file_forestall_v1_types_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2944,7 +3109,7 @@ func (x *MetricLimit) String() string {
 func (*MetricLimit) ProtoMessage() {}
 
 func (x *MetricLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[27]
+	mi := &file_forestall_v1_types_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2957,7 +3122,7 @@ func (x *MetricLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricLimit.ProtoReflect.Descriptor instead.
 func (*MetricLimit) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{27}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *MetricLimit) GetMetric() string {
@@ -2991,7 +3156,7 @@ type ProbeSpec struct {
 
 func (x *ProbeSpec) Reset() {
 	*x = ProbeSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[28]
+	mi := &file_forestall_v1_types_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3003,7 +3168,7 @@ func (x *ProbeSpec) String() string {
 func (*ProbeSpec) ProtoMessage() {}
 
 func (x *ProbeSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[28]
+	mi := &file_forestall_v1_types_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3016,7 +3181,7 @@ func (x *ProbeSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProbeSpec.ProtoReflect.Descriptor instead.
 func (*ProbeSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{28}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ProbeSpec) GetName() string {
@@ -3114,7 +3279,7 @@ type ListenSpec struct {
 
 func (x *ListenSpec) Reset() {
 	*x = ListenSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[29]
+	mi := &file_forestall_v1_types_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3126,7 +3291,7 @@ func (x *ListenSpec) String() string {
 func (*ListenSpec) ProtoMessage() {}
 
 func (x *ListenSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[29]
+	mi := &file_forestall_v1_types_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3139,7 +3304,7 @@ func (x *ListenSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListenSpec.ProtoReflect.Descriptor instead.
 func (*ListenSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{29}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ListenSpec) GetAddress() string {
@@ -3315,7 +3480,7 @@ type ReadOnlySpec struct {
 
 func (x *ReadOnlySpec) Reset() {
 	*x = ReadOnlySpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[30]
+	mi := &file_forestall_v1_types_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3327,7 +3492,7 @@ func (x *ReadOnlySpec) String() string {
 func (*ReadOnlySpec) ProtoMessage() {}
 
 func (x *ReadOnlySpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[30]
+	mi := &file_forestall_v1_types_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3340,7 +3505,7 @@ func (x *ReadOnlySpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadOnlySpec.ProtoReflect.Descriptor instead.
 func (*ReadOnlySpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{30}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ReadOnlySpec) GetAddress() string {
@@ -3374,7 +3539,7 @@ type RoleChecksSpec struct {
 
 func (x *RoleChecksSpec) Reset() {
 	*x = RoleChecksSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[31]
+	mi := &file_forestall_v1_types_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3386,7 +3551,7 @@ func (x *RoleChecksSpec) String() string {
 func (*RoleChecksSpec) ProtoMessage() {}
 
 func (x *RoleChecksSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[31]
+	mi := &file_forestall_v1_types_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3399,7 +3564,7 @@ func (x *RoleChecksSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoleChecksSpec.ProtoReflect.Descriptor instead.
 func (*RoleChecksSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{31}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *RoleChecksSpec) GetAddress() string {
@@ -3432,7 +3597,7 @@ type StandbyRule struct {
 
 func (x *StandbyRule) Reset() {
 	*x = StandbyRule{}
-	mi := &file_forestall_v1_types_proto_msgTypes[32]
+	mi := &file_forestall_v1_types_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3444,7 +3609,7 @@ func (x *StandbyRule) String() string {
 func (*StandbyRule) ProtoMessage() {}
 
 func (x *StandbyRule) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[32]
+	mi := &file_forestall_v1_types_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3457,7 +3622,7 @@ func (x *StandbyRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyRule.ProtoReflect.Descriptor instead.
 func (*StandbyRule) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{32}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *StandbyRule) GetWhen() *StandbyWhen {
@@ -3576,7 +3741,7 @@ type HostSelector struct {
 
 func (x *HostSelector) Reset() {
 	*x = HostSelector{}
-	mi := &file_forestall_v1_types_proto_msgTypes[33]
+	mi := &file_forestall_v1_types_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3588,7 +3753,7 @@ func (x *HostSelector) String() string {
 func (*HostSelector) ProtoMessage() {}
 
 func (x *HostSelector) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[33]
+	mi := &file_forestall_v1_types_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3601,7 +3766,7 @@ func (x *HostSelector) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostSelector.ProtoReflect.Descriptor instead.
 func (*HostSelector) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{33}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *HostSelector) GetNames() []string {
@@ -3631,7 +3796,7 @@ type StandbyOptions struct {
 
 func (x *StandbyOptions) Reset() {
 	*x = StandbyOptions{}
-	mi := &file_forestall_v1_types_proto_msgTypes[34]
+	mi := &file_forestall_v1_types_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3643,7 +3808,7 @@ func (x *StandbyOptions) String() string {
 func (*StandbyOptions) ProtoMessage() {}
 
 func (x *StandbyOptions) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[34]
+	mi := &file_forestall_v1_types_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3656,7 +3821,7 @@ func (x *StandbyOptions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyOptions.ProtoReflect.Descriptor instead.
 func (*StandbyOptions) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{34}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *StandbyOptions) GetPriority() int32 {
@@ -3698,7 +3863,7 @@ type StandbyWhen struct {
 
 func (x *StandbyWhen) Reset() {
 	*x = StandbyWhen{}
-	mi := &file_forestall_v1_types_proto_msgTypes[35]
+	mi := &file_forestall_v1_types_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3710,7 +3875,7 @@ func (x *StandbyWhen) String() string {
 func (*StandbyWhen) ProtoMessage() {}
 
 func (x *StandbyWhen) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[35]
+	mi := &file_forestall_v1_types_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3723,7 +3888,7 @@ func (x *StandbyWhen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyWhen.ProtoReflect.Descriptor instead.
 func (*StandbyWhen) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{35}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *StandbyWhen) GetScore() int32 {
@@ -3757,7 +3922,7 @@ type StandbyMinimum struct {
 
 func (x *StandbyMinimum) Reset() {
 	*x = StandbyMinimum{}
-	mi := &file_forestall_v1_types_proto_msgTypes[36]
+	mi := &file_forestall_v1_types_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3769,7 +3934,7 @@ func (x *StandbyMinimum) String() string {
 func (*StandbyMinimum) ProtoMessage() {}
 
 func (x *StandbyMinimum) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[36]
+	mi := &file_forestall_v1_types_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3782,7 +3947,7 @@ func (x *StandbyMinimum) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyMinimum.ProtoReflect.Descriptor instead.
 func (*StandbyMinimum) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{36}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *StandbyMinimum) GetRequestsPerSecond() int32 {
@@ -3830,7 +3995,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_forestall_v1_types_proto_msgTypes[37]
+	mi := &file_forestall_v1_types_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3842,7 +4007,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[37]
+	mi := &file_forestall_v1_types_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3855,7 +4020,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{37}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Policy) GetPrediction() string {
@@ -4029,7 +4194,7 @@ type Suspicion struct {
 
 func (x *Suspicion) Reset() {
 	*x = Suspicion{}
-	mi := &file_forestall_v1_types_proto_msgTypes[38]
+	mi := &file_forestall_v1_types_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4041,7 +4206,7 @@ func (x *Suspicion) String() string {
 func (*Suspicion) ProtoMessage() {}
 
 func (x *Suspicion) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[38]
+	mi := &file_forestall_v1_types_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4054,7 +4219,7 @@ func (x *Suspicion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Suspicion.ProtoReflect.Descriptor instead.
 func (*Suspicion) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{38}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Suspicion) GetK() int32 {
@@ -4084,7 +4249,7 @@ type OnFailure struct {
 
 func (x *OnFailure) Reset() {
 	*x = OnFailure{}
-	mi := &file_forestall_v1_types_proto_msgTypes[39]
+	mi := &file_forestall_v1_types_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4096,7 +4261,7 @@ func (x *OnFailure) String() string {
 func (*OnFailure) ProtoMessage() {}
 
 func (x *OnFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[39]
+	mi := &file_forestall_v1_types_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4109,7 +4274,7 @@ func (x *OnFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OnFailure.ProtoReflect.Descriptor instead.
 func (*OnFailure) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{39}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *OnFailure) GetAction() string {
@@ -4158,7 +4323,7 @@ type Canary struct {
 
 func (x *Canary) Reset() {
 	*x = Canary{}
-	mi := &file_forestall_v1_types_proto_msgTypes[40]
+	mi := &file_forestall_v1_types_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4170,7 +4335,7 @@ func (x *Canary) String() string {
 func (*Canary) ProtoMessage() {}
 
 func (x *Canary) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[40]
+	mi := &file_forestall_v1_types_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4183,7 +4348,7 @@ func (x *Canary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Canary.ProtoReflect.Descriptor instead.
 func (*Canary) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{40}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Canary) GetWeight() int32 {
@@ -4219,7 +4384,7 @@ type Ramp struct {
 
 func (x *Ramp) Reset() {
 	*x = Ramp{}
-	mi := &file_forestall_v1_types_proto_msgTypes[41]
+	mi := &file_forestall_v1_types_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4231,7 +4396,7 @@ func (x *Ramp) String() string {
 func (*Ramp) ProtoMessage() {}
 
 func (x *Ramp) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[41]
+	mi := &file_forestall_v1_types_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4244,7 +4409,7 @@ func (x *Ramp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ramp.ProtoReflect.Descriptor instead.
 func (*Ramp) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{41}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Ramp) GetSteps() []int32 {
@@ -4285,7 +4450,7 @@ type FailbackPolicy struct {
 
 func (x *FailbackPolicy) Reset() {
 	*x = FailbackPolicy{}
-	mi := &file_forestall_v1_types_proto_msgTypes[42]
+	mi := &file_forestall_v1_types_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4297,7 +4462,7 @@ func (x *FailbackPolicy) String() string {
 func (*FailbackPolicy) ProtoMessage() {}
 
 func (x *FailbackPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[42]
+	mi := &file_forestall_v1_types_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4310,7 +4475,7 @@ func (x *FailbackPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailbackPolicy.ProtoReflect.Descriptor instead.
 func (*FailbackPolicy) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{42}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *FailbackPolicy) GetMode() string {
@@ -4338,7 +4503,7 @@ type Benefit struct {
 
 func (x *Benefit) Reset() {
 	*x = Benefit{}
-	mi := &file_forestall_v1_types_proto_msgTypes[43]
+	mi := &file_forestall_v1_types_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4350,7 +4515,7 @@ func (x *Benefit) String() string {
 func (*Benefit) ProtoMessage() {}
 
 func (x *Benefit) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[43]
+	mi := &file_forestall_v1_types_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4363,7 +4528,7 @@ func (x *Benefit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Benefit.ProtoReflect.Descriptor instead.
 func (*Benefit) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{43}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Benefit) GetOutageCost() float64 {
@@ -4398,7 +4563,7 @@ type Window struct {
 
 func (x *Window) Reset() {
 	*x = Window{}
-	mi := &file_forestall_v1_types_proto_msgTypes[44]
+	mi := &file_forestall_v1_types_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4410,7 +4575,7 @@ func (x *Window) String() string {
 func (*Window) ProtoMessage() {}
 
 func (x *Window) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[44]
+	mi := &file_forestall_v1_types_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4423,7 +4588,7 @@ func (x *Window) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Window.ProtoReflect.Descriptor instead.
 func (*Window) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{44}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Window) GetDays() []string {
@@ -4499,7 +4664,7 @@ type Group struct {
 
 func (x *Group) Reset() {
 	*x = Group{}
-	mi := &file_forestall_v1_types_proto_msgTypes[45]
+	mi := &file_forestall_v1_types_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4511,7 +4676,7 @@ func (x *Group) String() string {
 func (*Group) ProtoMessage() {}
 
 func (x *Group) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[45]
+	mi := &file_forestall_v1_types_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4524,7 +4689,7 @@ func (x *Group) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Group.ProtoReflect.Descriptor instead.
 func (*Group) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{45}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Group) GetSpec() *GroupSpec {
@@ -4807,7 +4972,7 @@ type Timing struct {
 
 func (x *Timing) Reset() {
 	*x = Timing{}
-	mi := &file_forestall_v1_types_proto_msgTypes[46]
+	mi := &file_forestall_v1_types_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4819,7 +4984,7 @@ func (x *Timing) String() string {
 func (*Timing) ProtoMessage() {}
 
 func (x *Timing) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[46]
+	mi := &file_forestall_v1_types_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4832,7 +4997,7 @@ func (x *Timing) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Timing.ProtoReflect.Descriptor instead.
 func (*Timing) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{46}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Timing) GetLongDefaults() bool {
@@ -4884,7 +5049,7 @@ type ReadEndpoint struct {
 
 func (x *ReadEndpoint) Reset() {
 	*x = ReadEndpoint{}
-	mi := &file_forestall_v1_types_proto_msgTypes[47]
+	mi := &file_forestall_v1_types_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4896,7 +5061,7 @@ func (x *ReadEndpoint) String() string {
 func (*ReadEndpoint) ProtoMessage() {}
 
 func (x *ReadEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[47]
+	mi := &file_forestall_v1_types_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4909,7 +5074,7 @@ func (x *ReadEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadEndpoint.ProtoReflect.Descriptor instead.
 func (*ReadEndpoint) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{47}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ReadEndpoint) GetResource() string {
@@ -4959,7 +5124,7 @@ type Recovery struct {
 
 func (x *Recovery) Reset() {
 	*x = Recovery{}
-	mi := &file_forestall_v1_types_proto_msgTypes[48]
+	mi := &file_forestall_v1_types_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4971,7 +5136,7 @@ func (x *Recovery) String() string {
 func (*Recovery) ProtoMessage() {}
 
 func (x *Recovery) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[48]
+	mi := &file_forestall_v1_types_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4984,7 +5149,7 @@ func (x *Recovery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recovery.ProtoReflect.Descriptor instead.
 func (*Recovery) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{48}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Recovery) GetCause() string {
@@ -5020,7 +5185,7 @@ type Found struct {
 
 func (x *Found) Reset() {
 	*x = Found{}
-	mi := &file_forestall_v1_types_proto_msgTypes[49]
+	mi := &file_forestall_v1_types_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5032,7 +5197,7 @@ func (x *Found) String() string {
 func (*Found) ProtoMessage() {}
 
 func (x *Found) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[49]
+	mi := &file_forestall_v1_types_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5045,7 +5210,7 @@ func (x *Found) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Found.ProtoReflect.Descriptor instead.
 func (*Found) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{49}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Found) GetResource() *Resource {
@@ -5084,7 +5249,7 @@ type SyncState struct {
 
 func (x *SyncState) Reset() {
 	*x = SyncState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[50]
+	mi := &file_forestall_v1_types_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5096,7 +5261,7 @@ func (x *SyncState) String() string {
 func (*SyncState) ProtoMessage() {}
 
 func (x *SyncState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[50]
+	mi := &file_forestall_v1_types_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5109,7 +5274,7 @@ func (x *SyncState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncState.ProtoReflect.Descriptor instead.
 func (*SyncState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{50}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *SyncState) GetWriter() string {
@@ -5169,7 +5334,7 @@ type ControlLoss struct {
 
 func (x *ControlLoss) Reset() {
 	*x = ControlLoss{}
-	mi := &file_forestall_v1_types_proto_msgTypes[51]
+	mi := &file_forestall_v1_types_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5181,7 +5346,7 @@ func (x *ControlLoss) String() string {
 func (*ControlLoss) ProtoMessage() {}
 
 func (x *ControlLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[51]
+	mi := &file_forestall_v1_types_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5194,7 +5359,7 @@ func (x *ControlLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlLoss.ProtoReflect.Descriptor instead.
 func (*ControlLoss) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{51}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ControlLoss) GetEpoch() uint64 {
@@ -5282,7 +5447,7 @@ type Resource struct {
 
 func (x *Resource) Reset() {
 	*x = Resource{}
-	mi := &file_forestall_v1_types_proto_msgTypes[52]
+	mi := &file_forestall_v1_types_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5294,7 +5459,7 @@ func (x *Resource) String() string {
 func (*Resource) ProtoMessage() {}
 
 func (x *Resource) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[52]
+	mi := &file_forestall_v1_types_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5307,7 +5472,7 @@ func (x *Resource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resource.ProtoReflect.Descriptor instead.
 func (*Resource) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{52}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Resource) GetId() string {
@@ -5587,7 +5752,7 @@ type Evidence struct {
 
 func (x *Evidence) Reset() {
 	*x = Evidence{}
-	mi := &file_forestall_v1_types_proto_msgTypes[53]
+	mi := &file_forestall_v1_types_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5599,7 +5764,7 @@ func (x *Evidence) String() string {
 func (*Evidence) ProtoMessage() {}
 
 func (x *Evidence) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[53]
+	mi := &file_forestall_v1_types_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5612,7 +5777,7 @@ func (x *Evidence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Evidence.ProtoReflect.Descriptor instead.
 func (*Evidence) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{53}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Evidence) GetResource() string {
@@ -5747,7 +5912,7 @@ type Forecast struct {
 
 func (x *Forecast) Reset() {
 	*x = Forecast{}
-	mi := &file_forestall_v1_types_proto_msgTypes[54]
+	mi := &file_forestall_v1_types_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5759,7 +5924,7 @@ func (x *Forecast) String() string {
 func (*Forecast) ProtoMessage() {}
 
 func (x *Forecast) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[54]
+	mi := &file_forestall_v1_types_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5772,7 +5937,7 @@ func (x *Forecast) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forecast.ProtoReflect.Descriptor instead.
 func (*Forecast) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{54}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Forecast) GetMedian() *durationpb.Duration {
@@ -5831,7 +5996,7 @@ type FailureScore struct {
 
 func (x *FailureScore) Reset() {
 	*x = FailureScore{}
-	mi := &file_forestall_v1_types_proto_msgTypes[55]
+	mi := &file_forestall_v1_types_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5843,7 +6008,7 @@ func (x *FailureScore) String() string {
 func (*FailureScore) ProtoMessage() {}
 
 func (x *FailureScore) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[55]
+	mi := &file_forestall_v1_types_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5856,7 +6021,7 @@ func (x *FailureScore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailureScore.ProtoReflect.Descriptor instead.
 func (*FailureScore) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{55}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *FailureScore) GetResource() string {
@@ -5955,7 +6120,7 @@ type NodeRisk struct {
 
 func (x *NodeRisk) Reset() {
 	*x = NodeRisk{}
-	mi := &file_forestall_v1_types_proto_msgTypes[56]
+	mi := &file_forestall_v1_types_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5967,7 +6132,7 @@ func (x *NodeRisk) String() string {
 func (*NodeRisk) ProtoMessage() {}
 
 func (x *NodeRisk) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[56]
+	mi := &file_forestall_v1_types_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5980,7 +6145,7 @@ func (x *NodeRisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRisk.ProtoReflect.Descriptor instead.
 func (*NodeRisk) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{56}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *NodeRisk) GetPercent() float64 {
@@ -6010,7 +6175,7 @@ type WatchedSeries struct {
 
 func (x *WatchedSeries) Reset() {
 	*x = WatchedSeries{}
-	mi := &file_forestall_v1_types_proto_msgTypes[57]
+	mi := &file_forestall_v1_types_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6022,7 +6187,7 @@ func (x *WatchedSeries) String() string {
 func (*WatchedSeries) ProtoMessage() {}
 
 func (x *WatchedSeries) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[57]
+	mi := &file_forestall_v1_types_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6035,7 +6200,7 @@ func (x *WatchedSeries) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchedSeries.ProtoReflect.Descriptor instead.
 func (*WatchedSeries) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{57}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *WatchedSeries) GetResource() string {
@@ -6080,7 +6245,7 @@ type HostReport struct {
 
 func (x *HostReport) Reset() {
 	*x = HostReport{}
-	mi := &file_forestall_v1_types_proto_msgTypes[58]
+	mi := &file_forestall_v1_types_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6092,7 +6257,7 @@ func (x *HostReport) String() string {
 func (*HostReport) ProtoMessage() {}
 
 func (x *HostReport) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[58]
+	mi := &file_forestall_v1_types_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6105,7 +6270,7 @@ func (x *HostReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostReport.ProtoReflect.Descriptor instead.
 func (*HostReport) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{58}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *HostReport) GetRisk() *NodeRisk {
@@ -6155,7 +6320,7 @@ type WatchdogCheck struct {
 
 func (x *WatchdogCheck) Reset() {
 	*x = WatchdogCheck{}
-	mi := &file_forestall_v1_types_proto_msgTypes[59]
+	mi := &file_forestall_v1_types_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6167,7 +6332,7 @@ func (x *WatchdogCheck) String() string {
 func (*WatchdogCheck) ProtoMessage() {}
 
 func (x *WatchdogCheck) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[59]
+	mi := &file_forestall_v1_types_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6180,7 +6345,7 @@ func (x *WatchdogCheck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchdogCheck.ProtoReflect.Descriptor instead.
 func (*WatchdogCheck) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{59}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *WatchdogCheck) GetDevice() string {
@@ -6217,7 +6382,7 @@ type ShadowScore struct {
 
 func (x *ShadowScore) Reset() {
 	*x = ShadowScore{}
-	mi := &file_forestall_v1_types_proto_msgTypes[60]
+	mi := &file_forestall_v1_types_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6229,7 +6394,7 @@ func (x *ShadowScore) String() string {
 func (*ShadowScore) ProtoMessage() {}
 
 func (x *ShadowScore) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[60]
+	mi := &file_forestall_v1_types_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6242,7 +6407,7 @@ func (x *ShadowScore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShadowScore.ProtoReflect.Descriptor instead.
 func (*ShadowScore) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{60}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ShadowScore) GetModel() string {
@@ -6292,7 +6457,7 @@ type Contribution struct {
 
 func (x *Contribution) Reset() {
 	*x = Contribution{}
-	mi := &file_forestall_v1_types_proto_msgTypes[61]
+	mi := &file_forestall_v1_types_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6304,7 +6469,7 @@ func (x *Contribution) String() string {
 func (*Contribution) ProtoMessage() {}
 
 func (x *Contribution) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[61]
+	mi := &file_forestall_v1_types_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6317,7 +6482,7 @@ func (x *Contribution) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Contribution.ProtoReflect.Descriptor instead.
 func (*Contribution) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{61}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Contribution) GetSignal() string {
@@ -6380,7 +6545,7 @@ type Observed struct {
 
 func (x *Observed) Reset() {
 	*x = Observed{}
-	mi := &file_forestall_v1_types_proto_msgTypes[62]
+	mi := &file_forestall_v1_types_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6392,7 +6557,7 @@ func (x *Observed) String() string {
 func (*Observed) ProtoMessage() {}
 
 func (x *Observed) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[62]
+	mi := &file_forestall_v1_types_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6405,7 +6570,7 @@ func (x *Observed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Observed.ProtoReflect.Descriptor instead.
 func (*Observed) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{62}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Observed) GetResource() string {
@@ -6591,7 +6756,7 @@ type BrokenGlass struct {
 
 func (x *BrokenGlass) Reset() {
 	*x = BrokenGlass{}
-	mi := &file_forestall_v1_types_proto_msgTypes[63]
+	mi := &file_forestall_v1_types_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6603,7 +6768,7 @@ func (x *BrokenGlass) String() string {
 func (*BrokenGlass) ProtoMessage() {}
 
 func (x *BrokenGlass) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[63]
+	mi := &file_forestall_v1_types_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6616,7 +6781,7 @@ func (x *BrokenGlass) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrokenGlass.ProtoReflect.Descriptor instead.
 func (*BrokenGlass) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{63}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *BrokenGlass) GetId() string {
@@ -6675,14 +6840,15 @@ type DataState struct {
 	Waits         *Synchrony             `protobuf:"bytes,9,opt,name=waits,proto3" json:"waits,omitempty"`                                                                                // synchronous standby set in effect on a writer
 	Unsynchronous []string               `protobuf:"bytes,10,rep,name=unsynchronous,proto3" json:"unsynchronous,omitempty"`                                                               // roles, databases or settings that weaken synchronous_commit
 	Flushed       map[string]*Position   `protobuf:"bytes,11,rep,name=flushed,proto3" json:"flushed,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // on a writer, the flush position of each member of synchronous
-	Mismatch      string                 `protobuf:"bytes,340,opt,name=mismatch,proto3" json:"mismatch,omitempty"`                                                                        // an extension or collation that differs from the primary's
+	Mismatch      string                 `protobuf:"bytes,340,opt,name=mismatch,proto3" json:"mismatch,omitempty"`                                                                        // how a standby differs from the primary, such as by a missing extension
+	OffsetSize    int64                  `protobuf:"varint,12,opt,name=offset_size,json=offsetSize,proto3" json:"offset_size,omitempty"`                                                  // on a writer, the estimated bytes of log per unit of an offset; 0 if offsets count bytes
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DataState) Reset() {
 	*x = DataState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[64]
+	mi := &file_forestall_v1_types_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6694,7 +6860,7 @@ func (x *DataState) String() string {
 func (*DataState) ProtoMessage() {}
 
 func (x *DataState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[64]
+	mi := &file_forestall_v1_types_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6707,7 +6873,7 @@ func (x *DataState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DataState.ProtoReflect.Descriptor instead.
 func (*DataState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{64}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *DataState) GetRole() string {
@@ -6794,6 +6960,13 @@ func (x *DataState) GetMismatch() string {
 	return ""
 }
 
+func (x *DataState) GetOffsetSize() int64 {
+	if x != nil {
+		return x.OffsetSize
+	}
+	return 0
+}
+
 // Synchrony is a synchronous standby set: any k members must flush each commit.
 type Synchrony struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -6805,7 +6978,7 @@ type Synchrony struct {
 
 func (x *Synchrony) Reset() {
 	*x = Synchrony{}
-	mi := &file_forestall_v1_types_proto_msgTypes[65]
+	mi := &file_forestall_v1_types_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6817,7 +6990,7 @@ func (x *Synchrony) String() string {
 func (*Synchrony) ProtoMessage() {}
 
 func (x *Synchrony) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[65]
+	mi := &file_forestall_v1_types_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6830,7 +7003,7 @@ func (x *Synchrony) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Synchrony.ProtoReflect.Descriptor instead.
 func (*Synchrony) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{65}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Synchrony) GetK() int32 {
@@ -6858,7 +7031,7 @@ type Position struct {
 
 func (x *Position) Reset() {
 	*x = Position{}
-	mi := &file_forestall_v1_types_proto_msgTypes[66]
+	mi := &file_forestall_v1_types_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6870,7 +7043,7 @@ func (x *Position) String() string {
 func (*Position) ProtoMessage() {}
 
 func (x *Position) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[66]
+	mi := &file_forestall_v1_types_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6883,7 +7056,7 @@ func (x *Position) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Position.ProtoReflect.Descriptor instead.
 func (*Position) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{66}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Position) GetTimeline() uint32 {
@@ -6955,7 +7128,7 @@ type Operation struct {
 
 func (x *Operation) Reset() {
 	*x = Operation{}
-	mi := &file_forestall_v1_types_proto_msgTypes[67]
+	mi := &file_forestall_v1_types_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6967,7 +7140,7 @@ func (x *Operation) String() string {
 func (*Operation) ProtoMessage() {}
 
 func (x *Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[67]
+	mi := &file_forestall_v1_types_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6980,7 +7153,7 @@ func (x *Operation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operation.ProtoReflect.Descriptor instead.
 func (*Operation) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{67}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Operation) GetId() string {
@@ -7317,7 +7490,7 @@ type RolloutProgress struct {
 
 func (x *RolloutProgress) Reset() {
 	*x = RolloutProgress{}
-	mi := &file_forestall_v1_types_proto_msgTypes[68]
+	mi := &file_forestall_v1_types_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7329,7 +7502,7 @@ func (x *RolloutProgress) String() string {
 func (*RolloutProgress) ProtoMessage() {}
 
 func (x *RolloutProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[68]
+	mi := &file_forestall_v1_types_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7342,7 +7515,7 @@ func (x *RolloutProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutProgress.ProtoReflect.Descriptor instead.
 func (*RolloutProgress) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{68}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *RolloutProgress) GetFrom() *Version {
@@ -7426,7 +7599,7 @@ type Version struct {
 
 func (x *Version) Reset() {
 	*x = Version{}
-	mi := &file_forestall_v1_types_proto_msgTypes[69]
+	mi := &file_forestall_v1_types_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7438,7 +7611,7 @@ func (x *Version) String() string {
 func (*Version) ProtoMessage() {}
 
 func (x *Version) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[69]
+	mi := &file_forestall_v1_types_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7451,7 +7624,7 @@ func (x *Version) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Version.ProtoReflect.Descriptor instead.
 func (*Version) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{69}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Version) GetArtifact() string {
@@ -7482,7 +7655,7 @@ type Revisions struct {
 
 func (x *Revisions) Reset() {
 	*x = Revisions{}
-	mi := &file_forestall_v1_types_proto_msgTypes[70]
+	mi := &file_forestall_v1_types_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7494,7 +7667,7 @@ func (x *Revisions) String() string {
 func (*Revisions) ProtoMessage() {}
 
 func (x *Revisions) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[70]
+	mi := &file_forestall_v1_types_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7507,7 +7680,7 @@ func (x *Revisions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revisions.ProtoReflect.Descriptor instead.
 func (*Revisions) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{70}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Revisions) GetLatest() int32 {
@@ -7556,7 +7729,7 @@ type Revision struct {
 
 func (x *Revision) Reset() {
 	*x = Revision{}
-	mi := &file_forestall_v1_types_proto_msgTypes[71]
+	mi := &file_forestall_v1_types_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7568,7 +7741,7 @@ func (x *Revision) String() string {
 func (*Revision) ProtoMessage() {}
 
 func (x *Revision) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[71]
+	mi := &file_forestall_v1_types_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7581,7 +7754,7 @@ func (x *Revision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revision.ProtoReflect.Descriptor instead.
 func (*Revision) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{71}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Revision) GetNumber() int32 {
@@ -7613,7 +7786,7 @@ type ManualFailover struct {
 
 func (x *ManualFailover) Reset() {
 	*x = ManualFailover{}
-	mi := &file_forestall_v1_types_proto_msgTypes[72]
+	mi := &file_forestall_v1_types_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7625,7 +7798,7 @@ func (x *ManualFailover) String() string {
 func (*ManualFailover) ProtoMessage() {}
 
 func (x *ManualFailover) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[72]
+	mi := &file_forestall_v1_types_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7638,7 +7811,7 @@ func (x *ManualFailover) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManualFailover.ProtoReflect.Descriptor instead.
 func (*ManualFailover) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{72}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ManualFailover) GetAcceptDataLoss() bool {
@@ -7679,7 +7852,7 @@ type RolloutSpec struct {
 
 func (x *RolloutSpec) Reset() {
 	*x = RolloutSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[73]
+	mi := &file_forestall_v1_types_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7691,7 +7864,7 @@ func (x *RolloutSpec) String() string {
 func (*RolloutSpec) ProtoMessage() {}
 
 func (x *RolloutSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[73]
+	mi := &file_forestall_v1_types_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7704,7 +7877,7 @@ func (x *RolloutSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutSpec.ProtoReflect.Descriptor instead.
 func (*RolloutSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{73}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *RolloutSpec) GetArtifact() string {
@@ -7777,7 +7950,7 @@ type StepRecord struct {
 
 func (x *StepRecord) Reset() {
 	*x = StepRecord{}
-	mi := &file_forestall_v1_types_proto_msgTypes[74]
+	mi := &file_forestall_v1_types_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7789,7 +7962,7 @@ func (x *StepRecord) String() string {
 func (*StepRecord) ProtoMessage() {}
 
 func (x *StepRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[74]
+	mi := &file_forestall_v1_types_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7802,7 +7975,7 @@ func (x *StepRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepRecord.ProtoReflect.Descriptor instead.
 func (*StepRecord) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{74}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *StepRecord) GetName() string {
@@ -7859,7 +8032,7 @@ type Outcome struct {
 
 func (x *Outcome) Reset() {
 	*x = Outcome{}
-	mi := &file_forestall_v1_types_proto_msgTypes[75]
+	mi := &file_forestall_v1_types_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7871,7 +8044,7 @@ func (x *Outcome) String() string {
 func (*Outcome) ProtoMessage() {}
 
 func (x *Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[75]
+	mi := &file_forestall_v1_types_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7884,7 +8057,7 @@ func (x *Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outcome.ProtoReflect.Descriptor instead.
 func (*Outcome) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{75}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *Outcome) GetLabel() string {
@@ -7947,7 +8120,7 @@ type Decision struct {
 
 func (x *Decision) Reset() {
 	*x = Decision{}
-	mi := &file_forestall_v1_types_proto_msgTypes[76]
+	mi := &file_forestall_v1_types_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7959,7 +8132,7 @@ func (x *Decision) String() string {
 func (*Decision) ProtoMessage() {}
 
 func (x *Decision) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[76]
+	mi := &file_forestall_v1_types_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7972,7 +8145,7 @@ func (x *Decision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Decision.ProtoReflect.Descriptor instead.
 func (*Decision) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{76}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Decision) GetId() string {
@@ -8156,7 +8329,7 @@ type Guard struct {
 
 func (x *Guard) Reset() {
 	*x = Guard{}
-	mi := &file_forestall_v1_types_proto_msgTypes[77]
+	mi := &file_forestall_v1_types_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8168,7 +8341,7 @@ func (x *Guard) String() string {
 func (*Guard) ProtoMessage() {}
 
 func (x *Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[77]
+	mi := &file_forestall_v1_types_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8181,7 +8354,7 @@ func (x *Guard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Guard.ProtoReflect.Descriptor instead.
 func (*Guard) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{77}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *Guard) GetName() string {
@@ -8235,7 +8408,7 @@ type Hold struct {
 
 func (x *Hold) Reset() {
 	*x = Hold{}
-	mi := &file_forestall_v1_types_proto_msgTypes[78]
+	mi := &file_forestall_v1_types_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8247,7 +8420,7 @@ func (x *Hold) String() string {
 func (*Hold) ProtoMessage() {}
 
 func (x *Hold) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[78]
+	mi := &file_forestall_v1_types_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8260,7 +8433,7 @@ func (x *Hold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hold.ProtoReflect.Descriptor instead.
 func (*Hold) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{78}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Hold) GetMode() string {
@@ -8331,7 +8504,7 @@ type Storm struct {
 
 func (x *Storm) Reset() {
 	*x = Storm{}
-	mi := &file_forestall_v1_types_proto_msgTypes[79]
+	mi := &file_forestall_v1_types_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8343,7 +8516,7 @@ func (x *Storm) String() string {
 func (*Storm) ProtoMessage() {}
 
 func (x *Storm) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[79]
+	mi := &file_forestall_v1_types_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8356,7 +8529,7 @@ func (x *Storm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Storm.ProtoReflect.Descriptor instead.
 func (*Storm) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{79}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *Storm) GetEnvironment() string {
@@ -8410,7 +8583,7 @@ type Model struct {
 
 func (x *Model) Reset() {
 	*x = Model{}
-	mi := &file_forestall_v1_types_proto_msgTypes[80]
+	mi := &file_forestall_v1_types_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8422,7 +8595,7 @@ func (x *Model) String() string {
 func (*Model) ProtoMessage() {}
 
 func (x *Model) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[80]
+	mi := &file_forestall_v1_types_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8435,7 +8608,7 @@ func (x *Model) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Model.ProtoReflect.Descriptor instead.
 func (*Model) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{80}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Model) GetVersion() string {
@@ -8550,7 +8723,7 @@ type Promotion struct {
 
 func (x *Promotion) Reset() {
 	*x = Promotion{}
-	mi := &file_forestall_v1_types_proto_msgTypes[81]
+	mi := &file_forestall_v1_types_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8562,7 +8735,7 @@ func (x *Promotion) String() string {
 func (*Promotion) ProtoMessage() {}
 
 func (x *Promotion) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[81]
+	mi := &file_forestall_v1_types_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8575,7 +8748,7 @@ func (x *Promotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Promotion.ProtoReflect.Descriptor instead.
 func (*Promotion) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{81}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Promotion) GetKnown() int32 {
@@ -8618,7 +8791,7 @@ type Tally struct {
 
 func (x *Tally) Reset() {
 	*x = Tally{}
-	mi := &file_forestall_v1_types_proto_msgTypes[82]
+	mi := &file_forestall_v1_types_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8630,7 +8803,7 @@ func (x *Tally) String() string {
 func (*Tally) ProtoMessage() {}
 
 func (x *Tally) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[82]
+	mi := &file_forestall_v1_types_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8643,7 +8816,7 @@ func (x *Tally) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tally.ProtoReflect.Descriptor instead.
 func (*Tally) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{82}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Tally) GetAlarms() int32 {
@@ -8729,7 +8902,7 @@ type Alarm struct {
 
 func (x *Alarm) Reset() {
 	*x = Alarm{}
-	mi := &file_forestall_v1_types_proto_msgTypes[83]
+	mi := &file_forestall_v1_types_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8741,7 +8914,7 @@ func (x *Alarm) String() string {
 func (*Alarm) ProtoMessage() {}
 
 func (x *Alarm) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[83]
+	mi := &file_forestall_v1_types_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8754,7 +8927,7 @@ func (x *Alarm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alarm.ProtoReflect.Descriptor instead.
 func (*Alarm) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{83}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Alarm) GetId() string {
@@ -8845,7 +9018,7 @@ type Alert struct {
 
 func (x *Alert) Reset() {
 	*x = Alert{}
-	mi := &file_forestall_v1_types_proto_msgTypes[84]
+	mi := &file_forestall_v1_types_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8857,7 +9030,7 @@ func (x *Alert) String() string {
 func (*Alert) ProtoMessage() {}
 
 func (x *Alert) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[84]
+	mi := &file_forestall_v1_types_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8870,7 +9043,7 @@ func (x *Alert) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alert.ProtoReflect.Descriptor instead.
 func (*Alert) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{84}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *Alert) GetName() string {
@@ -8949,7 +9122,7 @@ type Route struct {
 
 func (x *Route) Reset() {
 	*x = Route{}
-	mi := &file_forestall_v1_types_proto_msgTypes[85]
+	mi := &file_forestall_v1_types_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8961,7 +9134,7 @@ func (x *Route) String() string {
 func (*Route) ProtoMessage() {}
 
 func (x *Route) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[85]
+	mi := &file_forestall_v1_types_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8974,7 +9147,7 @@ func (x *Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Route.ProtoReflect.Descriptor instead.
 func (*Route) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{85}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *Route) GetGroup() string {
@@ -9026,7 +9199,7 @@ type Endpoint struct {
 
 func (x *Endpoint) Reset() {
 	*x = Endpoint{}
-	mi := &file_forestall_v1_types_proto_msgTypes[86]
+	mi := &file_forestall_v1_types_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9038,7 +9211,7 @@ func (x *Endpoint) String() string {
 func (*Endpoint) ProtoMessage() {}
 
 func (x *Endpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[86]
+	mi := &file_forestall_v1_types_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9051,7 +9224,7 @@ func (x *Endpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Endpoint.ProtoReflect.Descriptor instead.
 func (*Endpoint) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{86}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *Endpoint) GetResource() string {
@@ -9113,7 +9286,7 @@ type RouterStatus struct {
 
 func (x *RouterStatus) Reset() {
 	*x = RouterStatus{}
-	mi := &file_forestall_v1_types_proto_msgTypes[87]
+	mi := &file_forestall_v1_types_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9125,7 +9298,7 @@ func (x *RouterStatus) String() string {
 func (*RouterStatus) ProtoMessage() {}
 
 func (x *RouterStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[87]
+	mi := &file_forestall_v1_types_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9138,7 +9311,7 @@ func (x *RouterStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterStatus.ProtoReflect.Descriptor instead.
 func (*RouterStatus) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{87}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *RouterStatus) GetGroup() string {
@@ -9217,7 +9390,7 @@ type ReadStatus struct {
 
 func (x *ReadStatus) Reset() {
 	*x = ReadStatus{}
-	mi := &file_forestall_v1_types_proto_msgTypes[88]
+	mi := &file_forestall_v1_types_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9229,7 +9402,7 @@ func (x *ReadStatus) String() string {
 func (*ReadStatus) ProtoMessage() {}
 
 func (x *ReadStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[88]
+	mi := &file_forestall_v1_types_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9242,7 +9415,7 @@ func (x *ReadStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadStatus.ProtoReflect.Descriptor instead.
 func (*ReadStatus) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{88}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *ReadStatus) GetResource() string {
@@ -9285,7 +9458,7 @@ type RouteFault struct {
 
 func (x *RouteFault) Reset() {
 	*x = RouteFault{}
-	mi := &file_forestall_v1_types_proto_msgTypes[89]
+	mi := &file_forestall_v1_types_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9297,7 +9470,7 @@ func (x *RouteFault) String() string {
 func (*RouteFault) ProtoMessage() {}
 
 func (x *RouteFault) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[89]
+	mi := &file_forestall_v1_types_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9310,7 +9483,7 @@ func (x *RouteFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteFault.ProtoReflect.Descriptor instead.
 func (*RouteFault) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{89}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *RouteFault) GetGroup() string {
@@ -9356,7 +9529,7 @@ type EndpointStatus struct {
 
 func (x *EndpointStatus) Reset() {
 	*x = EndpointStatus{}
-	mi := &file_forestall_v1_types_proto_msgTypes[90]
+	mi := &file_forestall_v1_types_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9368,7 +9541,7 @@ func (x *EndpointStatus) String() string {
 func (*EndpointStatus) ProtoMessage() {}
 
 func (x *EndpointStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[90]
+	mi := &file_forestall_v1_types_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9381,7 +9554,7 @@ func (x *EndpointStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointStatus.ProtoReflect.Descriptor instead.
 func (*EndpointStatus) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{90}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *EndpointStatus) GetResource() string {
@@ -9496,7 +9669,7 @@ type Copies struct {
 
 func (x *Copies) Reset() {
 	*x = Copies{}
-	mi := &file_forestall_v1_types_proto_msgTypes[91]
+	mi := &file_forestall_v1_types_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9508,7 +9681,7 @@ func (x *Copies) String() string {
 func (*Copies) ProtoMessage() {}
 
 func (x *Copies) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[91]
+	mi := &file_forestall_v1_types_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9521,7 +9694,7 @@ func (x *Copies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Copies.ProtoReflect.Descriptor instead.
 func (*Copies) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{91}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *Copies) GetTotal() uint64 {
@@ -9572,7 +9745,7 @@ type NeedlessMoves struct {
 
 func (x *NeedlessMoves) Reset() {
 	*x = NeedlessMoves{}
-	mi := &file_forestall_v1_types_proto_msgTypes[92]
+	mi := &file_forestall_v1_types_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9584,7 +9757,7 @@ func (x *NeedlessMoves) String() string {
 func (*NeedlessMoves) ProtoMessage() {}
 
 func (x *NeedlessMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[92]
+	mi := &file_forestall_v1_types_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9597,7 +9770,7 @@ func (x *NeedlessMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NeedlessMoves.ProtoReflect.Descriptor instead.
 func (*NeedlessMoves) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{92}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *NeedlessMoves) GetWatched() *durationpb.Duration {
@@ -9631,7 +9804,7 @@ type ThresholdMoves struct {
 
 func (x *ThresholdMoves) Reset() {
 	*x = ThresholdMoves{}
-	mi := &file_forestall_v1_types_proto_msgTypes[93]
+	mi := &file_forestall_v1_types_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9643,7 +9816,7 @@ func (x *ThresholdMoves) String() string {
 func (*ThresholdMoves) ProtoMessage() {}
 
 func (x *ThresholdMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[93]
+	mi := &file_forestall_v1_types_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9656,7 +9829,7 @@ func (x *ThresholdMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThresholdMoves.ProtoReflect.Descriptor instead.
 func (*ThresholdMoves) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{93}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *ThresholdMoves) GetPercent() int32 {
@@ -9685,7 +9858,7 @@ type NearWork struct {
 
 func (x *NearWork) Reset() {
 	*x = NearWork{}
-	mi := &file_forestall_v1_types_proto_msgTypes[94]
+	mi := &file_forestall_v1_types_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9697,7 +9870,7 @@ func (x *NearWork) String() string {
 func (*NearWork) ProtoMessage() {}
 
 func (x *NearWork) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[94]
+	mi := &file_forestall_v1_types_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9710,7 +9883,7 @@ func (x *NearWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NearWork.ProtoReflect.Descriptor instead.
 func (*NearWork) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{94}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *NearWork) GetEnvironment() string {
@@ -9740,7 +9913,7 @@ type LostWeight struct {
 
 func (x *LostWeight) Reset() {
 	*x = LostWeight{}
-	mi := &file_forestall_v1_types_proto_msgTypes[95]
+	mi := &file_forestall_v1_types_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9752,7 +9925,7 @@ func (x *LostWeight) String() string {
 func (*LostWeight) ProtoMessage() {}
 
 func (x *LostWeight) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[95]
+	mi := &file_forestall_v1_types_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9765,7 +9938,7 @@ func (x *LostWeight) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostWeight.ProtoReflect.Descriptor instead.
 func (*LostWeight) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{95}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *LostWeight) GetNode() string {
@@ -9816,7 +9989,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_forestall_v1_types_proto_msgTypes[96]
+	mi := &file_forestall_v1_types_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9828,7 +10001,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[96]
+	mi := &file_forestall_v1_types_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9841,7 +10014,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{96}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *Event) GetIndex() uint64 {
@@ -9947,7 +10120,7 @@ type Server struct {
 
 func (x *Server) Reset() {
 	*x = Server{}
-	mi := &file_forestall_v1_types_proto_msgTypes[97]
+	mi := &file_forestall_v1_types_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9959,7 +10132,7 @@ func (x *Server) String() string {
 func (*Server) ProtoMessage() {}
 
 func (x *Server) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[97]
+	mi := &file_forestall_v1_types_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9972,7 +10145,7 @@ func (x *Server) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Server.ProtoReflect.Descriptor instead.
 func (*Server) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{97}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *Server) GetId() string {
@@ -10064,7 +10237,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_forestall_v1_types_proto_msgTypes[98]
+	mi := &file_forestall_v1_types_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10076,7 +10249,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[98]
+	mi := &file_forestall_v1_types_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10089,7 +10262,7 @@ func (x *JoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinToken.ProtoReflect.Descriptor instead.
 func (*JoinToken) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{98}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *JoinToken) GetId() string {
@@ -10182,7 +10355,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_forestall_v1_types_proto_msgTypes[99]
+	mi := &file_forestall_v1_types_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10194,7 +10367,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[99]
+	mi := &file_forestall_v1_types_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10207,7 +10380,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{99}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *Grant) GetName() string {
@@ -10256,7 +10429,7 @@ type Protection struct {
 
 func (x *Protection) Reset() {
 	*x = Protection{}
-	mi := &file_forestall_v1_types_proto_msgTypes[100]
+	mi := &file_forestall_v1_types_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10268,7 +10441,7 @@ func (x *Protection) String() string {
 func (*Protection) ProtoMessage() {}
 
 func (x *Protection) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[100]
+	mi := &file_forestall_v1_types_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10281,7 +10454,7 @@ func (x *Protection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Protection.ProtoReflect.Descriptor instead.
 func (*Protection) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{100}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *Protection) GetState() string {
@@ -10354,7 +10527,7 @@ type ProtectionLevel struct {
 
 func (x *ProtectionLevel) Reset() {
 	*x = ProtectionLevel{}
-	mi := &file_forestall_v1_types_proto_msgTypes[101]
+	mi := &file_forestall_v1_types_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10366,7 +10539,7 @@ func (x *ProtectionLevel) String() string {
 func (*ProtectionLevel) ProtoMessage() {}
 
 func (x *ProtectionLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[101]
+	mi := &file_forestall_v1_types_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10379,7 +10552,7 @@ func (x *ProtectionLevel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProtectionLevel.ProtoReflect.Descriptor instead.
 func (*ProtectionLevel) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{101}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *ProtectionLevel) GetState() string {
@@ -10433,7 +10606,7 @@ type Replication struct {
 
 func (x *Replication) Reset() {
 	*x = Replication{}
-	mi := &file_forestall_v1_types_proto_msgTypes[102]
+	mi := &file_forestall_v1_types_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10445,7 +10618,7 @@ func (x *Replication) String() string {
 func (*Replication) ProtoMessage() {}
 
 func (x *Replication) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[102]
+	mi := &file_forestall_v1_types_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10458,7 +10631,7 @@ func (x *Replication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replication.ProtoReflect.Descriptor instead.
 func (*Replication) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{102}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *Replication) GetRole() string {
@@ -10528,7 +10701,7 @@ type BackupState struct {
 
 func (x *BackupState) Reset() {
 	*x = BackupState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[103]
+	mi := &file_forestall_v1_types_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10540,7 +10713,7 @@ func (x *BackupState) String() string {
 func (*BackupState) ProtoMessage() {}
 
 func (x *BackupState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[103]
+	mi := &file_forestall_v1_types_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10553,7 +10726,7 @@ func (x *BackupState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupState.ProtoReflect.Descriptor instead.
 func (*BackupState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{103}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *BackupState) GetLastBackup() *timestamppb.Timestamp {
@@ -10631,7 +10804,7 @@ type ConfigState struct {
 
 func (x *ConfigState) Reset() {
 	*x = ConfigState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[104]
+	mi := &file_forestall_v1_types_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10643,7 +10816,7 @@ func (x *ConfigState) String() string {
 func (*ConfigState) ProtoMessage() {}
 
 func (x *ConfigState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[104]
+	mi := &file_forestall_v1_types_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10656,7 +10829,7 @@ func (x *ConfigState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigState.ProtoReflect.Descriptor instead.
 func (*ConfigState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{104}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *ConfigState) GetSpec() string {
@@ -10692,7 +10865,7 @@ type PendingChange struct {
 
 func (x *PendingChange) Reset() {
 	*x = PendingChange{}
-	mi := &file_forestall_v1_types_proto_msgTypes[105]
+	mi := &file_forestall_v1_types_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10704,7 +10877,7 @@ func (x *PendingChange) String() string {
 func (*PendingChange) ProtoMessage() {}
 
 func (x *PendingChange) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[105]
+	mi := &file_forestall_v1_types_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10717,7 +10890,7 @@ func (x *PendingChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PendingChange.ProtoReflect.Descriptor instead.
 func (*PendingChange) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{105}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *PendingChange) GetField() string {
@@ -10757,7 +10930,7 @@ type SpecChange struct {
 
 func (x *SpecChange) Reset() {
 	*x = SpecChange{}
-	mi := &file_forestall_v1_types_proto_msgTypes[106]
+	mi := &file_forestall_v1_types_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10769,7 +10942,7 @@ func (x *SpecChange) String() string {
 func (*SpecChange) ProtoMessage() {}
 
 func (x *SpecChange) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[106]
+	mi := &file_forestall_v1_types_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10782,7 +10955,7 @@ func (x *SpecChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpecChange.ProtoReflect.Descriptor instead.
 func (*SpecChange) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{106}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *SpecChange) GetField() string {
@@ -10823,7 +10996,7 @@ type AccessScope struct {
 
 func (x *AccessScope) Reset() {
 	*x = AccessScope{}
-	mi := &file_forestall_v1_types_proto_msgTypes[107]
+	mi := &file_forestall_v1_types_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10835,7 +11008,7 @@ func (x *AccessScope) String() string {
 func (*AccessScope) ProtoMessage() {}
 
 func (x *AccessScope) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[107]
+	mi := &file_forestall_v1_types_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10848,7 +11021,7 @@ func (x *AccessScope) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessScope.ProtoReflect.Descriptor instead.
 func (*AccessScope) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{107}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *AccessScope) GetRoles() []*RoleBinding {
@@ -10870,7 +11043,7 @@ type RoleBinding struct {
 
 func (x *RoleBinding) Reset() {
 	*x = RoleBinding{}
-	mi := &file_forestall_v1_types_proto_msgTypes[108]
+	mi := &file_forestall_v1_types_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10882,7 +11055,7 @@ func (x *RoleBinding) String() string {
 func (*RoleBinding) ProtoMessage() {}
 
 func (x *RoleBinding) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[108]
+	mi := &file_forestall_v1_types_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10895,7 +11068,7 @@ func (x *RoleBinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoleBinding.ProtoReflect.Descriptor instead.
 func (*RoleBinding) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{108}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *RoleBinding) GetRole() string {
@@ -10950,7 +11123,7 @@ type LibvirtSpec struct {
 
 func (x *LibvirtSpec) Reset() {
 	*x = LibvirtSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[109]
+	mi := &file_forestall_v1_types_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10962,7 +11135,7 @@ func (x *LibvirtSpec) String() string {
 func (*LibvirtSpec) ProtoMessage() {}
 
 func (x *LibvirtSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[109]
+	mi := &file_forestall_v1_types_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10975,7 +11148,7 @@ func (x *LibvirtSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LibvirtSpec.ProtoReflect.Descriptor instead.
 func (*LibvirtSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{109}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *LibvirtSpec) GetUri() string {
@@ -11144,7 +11317,7 @@ type LibvirtAdopt struct {
 
 func (x *LibvirtAdopt) Reset() {
 	*x = LibvirtAdopt{}
-	mi := &file_forestall_v1_types_proto_msgTypes[110]
+	mi := &file_forestall_v1_types_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11156,7 +11329,7 @@ func (x *LibvirtAdopt) String() string {
 func (*LibvirtAdopt) ProtoMessage() {}
 
 func (x *LibvirtAdopt) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[110]
+	mi := &file_forestall_v1_types_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11169,7 +11342,7 @@ func (x *LibvirtAdopt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LibvirtAdopt.ProtoReflect.Descriptor instead.
 func (*LibvirtAdopt) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{110}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *LibvirtAdopt) GetNode() string {
@@ -11204,7 +11377,7 @@ type VMSize struct {
 
 func (x *VMSize) Reset() {
 	*x = VMSize{}
-	mi := &file_forestall_v1_types_proto_msgTypes[111]
+	mi := &file_forestall_v1_types_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11216,7 +11389,7 @@ func (x *VMSize) String() string {
 func (*VMSize) ProtoMessage() {}
 
 func (x *VMSize) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[111]
+	mi := &file_forestall_v1_types_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11229,7 +11402,7 @@ func (x *VMSize) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VMSize.ProtoReflect.Descriptor instead.
 func (*VMSize) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{111}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *VMSize) GetCpus() int32 {
@@ -11265,7 +11438,7 @@ type MigrationSpec struct {
 
 func (x *MigrationSpec) Reset() {
 	*x = MigrationSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[112]
+	mi := &file_forestall_v1_types_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11277,7 +11450,7 @@ func (x *MigrationSpec) String() string {
 func (*MigrationSpec) ProtoMessage() {}
 
 func (x *MigrationSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[112]
+	mi := &file_forestall_v1_types_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11290,7 +11463,7 @@ func (x *MigrationSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MigrationSpec.ProtoReflect.Descriptor instead.
 func (*MigrationSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{112}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *MigrationSpec) GetUri() string {
@@ -11376,7 +11549,7 @@ type VMInfo struct {
 
 func (x *VMInfo) Reset() {
 	*x = VMInfo{}
-	mi := &file_forestall_v1_types_proto_msgTypes[113]
+	mi := &file_forestall_v1_types_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11388,7 +11561,7 @@ func (x *VMInfo) String() string {
 func (*VMInfo) ProtoMessage() {}
 
 func (x *VMInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[113]
+	mi := &file_forestall_v1_types_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11401,7 +11574,7 @@ func (x *VMInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VMInfo.ProtoReflect.Descriptor instead.
 func (*VMInfo) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{113}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *VMInfo) GetDomain() string {
@@ -11448,7 +11621,7 @@ type VMTask struct {
 
 func (x *VMTask) Reset() {
 	*x = VMTask{}
-	mi := &file_forestall_v1_types_proto_msgTypes[114]
+	mi := &file_forestall_v1_types_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11460,7 +11633,7 @@ func (x *VMTask) String() string {
 func (*VMTask) ProtoMessage() {}
 
 func (x *VMTask) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[114]
+	mi := &file_forestall_v1_types_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11473,7 +11646,7 @@ func (x *VMTask) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VMTask.ProtoReflect.Descriptor instead.
 func (*VMTask) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{114}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *VMTask) GetDefinition() string {
@@ -11538,7 +11711,7 @@ type RemedySpec struct {
 
 func (x *RemedySpec) Reset() {
 	*x = RemedySpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[115]
+	mi := &file_forestall_v1_types_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11550,7 +11723,7 @@ func (x *RemedySpec) String() string {
 func (*RemedySpec) ProtoMessage() {}
 
 func (x *RemedySpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[115]
+	mi := &file_forestall_v1_types_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11563,7 +11736,7 @@ func (x *RemedySpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemedySpec.ProtoReflect.Descriptor instead.
 func (*RemedySpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{115}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *RemedySpec) GetSignal() string {
@@ -11611,7 +11784,7 @@ type RemedyAttempt struct {
 
 func (x *RemedyAttempt) Reset() {
 	*x = RemedyAttempt{}
-	mi := &file_forestall_v1_types_proto_msgTypes[116]
+	mi := &file_forestall_v1_types_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11623,7 +11796,7 @@ func (x *RemedyAttempt) String() string {
 func (*RemedyAttempt) ProtoMessage() {}
 
 func (x *RemedyAttempt) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[116]
+	mi := &file_forestall_v1_types_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11636,7 +11809,7 @@ func (x *RemedyAttempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemedyAttempt.ProtoReflect.Descriptor instead.
 func (*RemedyAttempt) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{116}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *RemedyAttempt) GetSignal() string {
@@ -11707,7 +11880,7 @@ type PgBackRestSpec struct {
 
 func (x *PgBackRestSpec) Reset() {
 	*x = PgBackRestSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[117]
+	mi := &file_forestall_v1_types_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11719,7 +11892,7 @@ func (x *PgBackRestSpec) String() string {
 func (*PgBackRestSpec) ProtoMessage() {}
 
 func (x *PgBackRestSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[117]
+	mi := &file_forestall_v1_types_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11732,7 +11905,7 @@ func (x *PgBackRestSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PgBackRestSpec.ProtoReflect.Descriptor instead.
 func (*PgBackRestSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{117}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *PgBackRestSpec) GetStanza() string {
@@ -11767,7 +11940,7 @@ type RestoreSpec struct {
 
 func (x *RestoreSpec) Reset() {
 	*x = RestoreSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[118]
+	mi := &file_forestall_v1_types_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11779,7 +11952,7 @@ func (x *RestoreSpec) String() string {
 func (*RestoreSpec) ProtoMessage() {}
 
 func (x *RestoreSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[118]
+	mi := &file_forestall_v1_types_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11792,7 +11965,7 @@ func (x *RestoreSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreSpec.ProtoReflect.Descriptor instead.
 func (*RestoreSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{118}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *RestoreSpec) GetFrom() *PgBackRestSpec {
@@ -11823,7 +11996,7 @@ type RestoreTarget struct {
 
 func (x *RestoreTarget) Reset() {
 	*x = RestoreTarget{}
-	mi := &file_forestall_v1_types_proto_msgTypes[119]
+	mi := &file_forestall_v1_types_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11835,7 +12008,7 @@ func (x *RestoreTarget) String() string {
 func (*RestoreTarget) ProtoMessage() {}
 
 func (x *RestoreTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[119]
+	mi := &file_forestall_v1_types_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11848,7 +12021,7 @@ func (x *RestoreTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreTarget.ProtoReflect.Descriptor instead.
 func (*RestoreTarget) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{119}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *RestoreTarget) GetTime() string {
@@ -11986,7 +12159,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\n" +
 	"disk_bytes\x18\x04 \x01(\x01R\tdiskBytes\x12(\n" +
 	"\x10disk_total_bytes\x18\x05 \x01(\x01R\x0ediskTotalBytesB\x06\n" +
-	"\x04_cpu\"\xe5\t\n" +
+	"\x04_cpu\"\x95\n" +
+	"\n" +
 	"\tGroupSpec\x12\x16\n" +
 	"\x06schema\x18\x01 \x01(\tR\x06schema\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x12\n" +
@@ -12008,7 +12182,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\bstandbys\x18\x0e \x03(\v2\x19.forestall.v1.StandbyRuleR\bstandbys\x12,\n" +
 	"\x06policy\x18\x0f \x01(\v2\x14.forestall.v1.PolicyR\x06policy\x126\n" +
 	"\bpostgres\x18\x14 \x01(\v2\x1a.forestall.v1.PostgresSpecR\bpostgres\x12-\n" +
-	"\x05redis\x18\x15 \x01(\v2\x17.forestall.v1.RedisSpecR\x05redis\x126\n" +
+	"\x05redis\x18\x15 \x01(\v2\x17.forestall.v1.RedisSpecR\x05redis\x12.\n" +
+	"\x05mysql\x18\x8a\x05 \x01(\v2\x17.forestall.v1.MySQLSpecR\x05mysql\x126\n" +
 	"\bexternal\x18\x1e \x01(\v2\x1a.forestall.v1.ExternalSpecR\bexternal\x123\n" +
 	"\asystemd\x18\x1f \x01(\v2\x19.forestall.v1.SystemdSpecR\asystemd\x12\x1d\n" +
 	"\n" +
@@ -12126,7 +12301,30 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\tAdoptSpec\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x19\n" +
 	"\bdata_dir\x18\x02 \x01(\tR\adataDir\x12\x12\n" +
-	"\x04port\x18\x03 \x01(\x05R\x04port\"\x89\x05\n" +
+	"\x04port\x18\x03 \x01(\x05R\x04port\"\x90\x05\n" +
+	"\tMySQLSpec\x12\x16\n" +
+	"\x06server\x18\x01 \x01(\tR\x06server\x12\x17\n" +
+	"\aos_user\x18\x02 \x01(\tR\x06osUser\x12\x12\n" +
+	"\x04port\x18\x03 \x01(\x05R\x04port\x12#\n" +
+	"\rpassword_file\x18\x04 \x01(\tR\fpasswordFile\x12A\n" +
+	"\bsettings\x18\x05 \x03(\v2%.forestall.v1.MySQLSpec.SettingsEntryR\bsettings\x12\x1d\n" +
+	"\n" +
+	"binlog_dir\x18\x06 \x01(\tR\tbinlogDir\x12\x1b\n" +
+	"\tcopy_rate\x18\a \x01(\x03R\bcopyRate\x12\x17\n" +
+	"\amax_lag\x18\b \x01(\x03R\x06maxLag\x12.\n" +
+	"\x13max_retained_binlog\x18\t \x01(\x03R\x11maxRetainedBinlog\x126\n" +
+	"\tdrain_for\x18\n" +
+	" \x01(\v2\x19.google.protobuf.DurationR\bdrainFor\x128\n" +
+	"\n" +
+	"stop_grace\x18\v \x01(\v2\x19.google.protobuf.DurationR\tstopGrace\x12\x12\n" +
+	"\x04sync\x18\f \x01(\x05R\x04sync\x12\x1f\n" +
+	"\vsync_policy\x18\r \x01(\tR\n" +
+	"syncPolicy\x12-\n" +
+	"\x05adopt\x18\x0e \x01(\v2\x17.forestall.v1.AdoptSpecR\x05adopt\x12>\n" +
+	"\x0eadopt_replicas\x18\x0f \x03(\v2\x17.forestall.v1.AdoptSpecR\radoptReplicas\x1a;\n" +
+	"\rSettingsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x89\x05\n" +
 	"\tRedisSpec\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\tR\x06server\x12\x17\n" +
 	"\aos_user\x18\x02 \x01(\tR\x06osUser\x12\x12\n" +
@@ -12595,7 +12793,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\x12\x0e\n" +
 	"\x02by\x18\x04 \x01(\tR\x02by\x12\x16\n" +
 	"\x06reason\x18\x05 \x01(\tR\x06reason\x12*\n" +
-	"\x02at\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\"\xb3\x04\n" +
+	"\x02at\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\"\xd4\x04\n" +
 	"\tDataState\x12\x12\n" +
 	"\x04role\x18\x01 \x01(\tR\x04role\x122\n" +
 	"\breceived\x18\x02 \x01(\v2\x16.forestall.v1.PositionR\breceived\x122\n" +
@@ -12609,7 +12807,9 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\runsynchronous\x18\n" +
 	" \x03(\tR\runsynchronous\x12>\n" +
 	"\aflushed\x18\v \x03(\v2$.forestall.v1.DataState.FlushedEntryR\aflushed\x12\x1b\n" +
-	"\bmismatch\x18\xd4\x02 \x01(\tR\bmismatch\x1aR\n" +
+	"\bmismatch\x18\xd4\x02 \x01(\tR\bmismatch\x12\x1f\n" +
+	"\voffset_size\x18\f \x01(\x03R\n" +
+	"offsetSize\x1aR\n" +
 	"\fFlushedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12,\n" +
 	"\x05value\x18\x02 \x01(\v2\x16.forestall.v1.PositionR\x05value:\x028\x01\"3\n" +
@@ -13120,7 +13320,7 @@ func file_forestall_v1_types_proto_rawDescGZIP() []byte {
 	return file_forestall_v1_types_proto_rawDescData
 }
 
-var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 132)
+var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 134)
 var file_forestall_v1_types_proto_goTypes = []any{
 	(*Environment)(nil),           // 0: forestall.v1.Environment
 	(*HostProvider)(nil),          // 1: forestall.v1.HostProvider
@@ -13137,381 +13337,389 @@ var file_forestall_v1_types_proto_goTypes = []any{
 	(*ProcessSpec)(nil),           // 12: forestall.v1.ProcessSpec
 	(*PostgresSpec)(nil),          // 13: forestall.v1.PostgresSpec
 	(*AdoptSpec)(nil),             // 14: forestall.v1.AdoptSpec
-	(*RedisSpec)(nil),             // 15: forestall.v1.RedisSpec
-	(*RedisTLS)(nil),              // 16: forestall.v1.RedisTLS
-	(*RedisAdoptSpec)(nil),        // 17: forestall.v1.RedisAdoptSpec
-	(*ExternalSpec)(nil),          // 18: forestall.v1.ExternalSpec
-	(*ExternalEndpoint)(nil),      // 19: forestall.v1.ExternalEndpoint
-	(*SNMPSpec)(nil),              // 20: forestall.v1.SNMPSpec
-	(*SystemdSpec)(nil),           // 21: forestall.v1.SystemdSpec
-	(*SystemdUnit)(nil),           // 22: forestall.v1.SystemdUnit
-	(*RedisUser)(nil),             // 23: forestall.v1.RedisUser
-	(*Limits)(nil),                // 24: forestall.v1.Limits
-	(*HTTPCheck)(nil),             // 25: forestall.v1.HTTPCheck
-	(*MetricsSpec)(nil),           // 26: forestall.v1.MetricsSpec
-	(*MetricLimit)(nil),           // 27: forestall.v1.MetricLimit
-	(*ProbeSpec)(nil),             // 28: forestall.v1.ProbeSpec
-	(*ListenSpec)(nil),            // 29: forestall.v1.ListenSpec
-	(*ReadOnlySpec)(nil),          // 30: forestall.v1.ReadOnlySpec
-	(*RoleChecksSpec)(nil),        // 31: forestall.v1.RoleChecksSpec
-	(*StandbyRule)(nil),           // 32: forestall.v1.StandbyRule
-	(*HostSelector)(nil),          // 33: forestall.v1.HostSelector
-	(*StandbyOptions)(nil),        // 34: forestall.v1.StandbyOptions
-	(*StandbyWhen)(nil),           // 35: forestall.v1.StandbyWhen
-	(*StandbyMinimum)(nil),        // 36: forestall.v1.StandbyMinimum
-	(*Policy)(nil),                // 37: forestall.v1.Policy
-	(*Suspicion)(nil),             // 38: forestall.v1.Suspicion
-	(*OnFailure)(nil),             // 39: forestall.v1.OnFailure
-	(*Canary)(nil),                // 40: forestall.v1.Canary
-	(*Ramp)(nil),                  // 41: forestall.v1.Ramp
-	(*FailbackPolicy)(nil),        // 42: forestall.v1.FailbackPolicy
-	(*Benefit)(nil),               // 43: forestall.v1.Benefit
-	(*Window)(nil),                // 44: forestall.v1.Window
-	(*Group)(nil),                 // 45: forestall.v1.Group
-	(*Timing)(nil),                // 46: forestall.v1.Timing
-	(*ReadEndpoint)(nil),          // 47: forestall.v1.ReadEndpoint
-	(*Recovery)(nil),              // 48: forestall.v1.Recovery
-	(*Found)(nil),                 // 49: forestall.v1.Found
-	(*SyncState)(nil),             // 50: forestall.v1.SyncState
-	(*ControlLoss)(nil),           // 51: forestall.v1.ControlLoss
-	(*Resource)(nil),              // 52: forestall.v1.Resource
-	(*Evidence)(nil),              // 53: forestall.v1.Evidence
-	(*Forecast)(nil),              // 54: forestall.v1.Forecast
-	(*FailureScore)(nil),          // 55: forestall.v1.FailureScore
-	(*NodeRisk)(nil),              // 56: forestall.v1.NodeRisk
-	(*WatchedSeries)(nil),         // 57: forestall.v1.WatchedSeries
-	(*HostReport)(nil),            // 58: forestall.v1.HostReport
-	(*WatchdogCheck)(nil),         // 59: forestall.v1.WatchdogCheck
-	(*ShadowScore)(nil),           // 60: forestall.v1.ShadowScore
-	(*Contribution)(nil),          // 61: forestall.v1.Contribution
-	(*Observed)(nil),              // 62: forestall.v1.Observed
-	(*BrokenGlass)(nil),           // 63: forestall.v1.BrokenGlass
-	(*DataState)(nil),             // 64: forestall.v1.DataState
-	(*Synchrony)(nil),             // 65: forestall.v1.Synchrony
-	(*Position)(nil),              // 66: forestall.v1.Position
-	(*Operation)(nil),             // 67: forestall.v1.Operation
-	(*RolloutProgress)(nil),       // 68: forestall.v1.RolloutProgress
-	(*Version)(nil),               // 69: forestall.v1.Version
-	(*Revisions)(nil),             // 70: forestall.v1.Revisions
-	(*Revision)(nil),              // 71: forestall.v1.Revision
-	(*ManualFailover)(nil),        // 72: forestall.v1.ManualFailover
-	(*RolloutSpec)(nil),           // 73: forestall.v1.RolloutSpec
-	(*StepRecord)(nil),            // 74: forestall.v1.StepRecord
-	(*Outcome)(nil),               // 75: forestall.v1.Outcome
-	(*Decision)(nil),              // 76: forestall.v1.Decision
-	(*Guard)(nil),                 // 77: forestall.v1.Guard
-	(*Hold)(nil),                  // 78: forestall.v1.Hold
-	(*Storm)(nil),                 // 79: forestall.v1.Storm
-	(*Model)(nil),                 // 80: forestall.v1.Model
-	(*Promotion)(nil),             // 81: forestall.v1.Promotion
-	(*Tally)(nil),                 // 82: forestall.v1.Tally
-	(*Alarm)(nil),                 // 83: forestall.v1.Alarm
-	(*Alert)(nil),                 // 84: forestall.v1.Alert
-	(*Route)(nil),                 // 85: forestall.v1.Route
-	(*Endpoint)(nil),              // 86: forestall.v1.Endpoint
-	(*RouterStatus)(nil),          // 87: forestall.v1.RouterStatus
-	(*ReadStatus)(nil),            // 88: forestall.v1.ReadStatus
-	(*RouteFault)(nil),            // 89: forestall.v1.RouteFault
-	(*EndpointStatus)(nil),        // 90: forestall.v1.EndpointStatus
-	(*Copies)(nil),                // 91: forestall.v1.Copies
-	(*NeedlessMoves)(nil),         // 92: forestall.v1.NeedlessMoves
-	(*ThresholdMoves)(nil),        // 93: forestall.v1.ThresholdMoves
-	(*NearWork)(nil),              // 94: forestall.v1.NearWork
-	(*LostWeight)(nil),            // 95: forestall.v1.LostWeight
-	(*Event)(nil),                 // 96: forestall.v1.Event
-	(*Server)(nil),                // 97: forestall.v1.Server
-	(*JoinToken)(nil),             // 98: forestall.v1.JoinToken
-	(*Grant)(nil),                 // 99: forestall.v1.Grant
-	(*Protection)(nil),            // 100: forestall.v1.Protection
-	(*ProtectionLevel)(nil),       // 101: forestall.v1.ProtectionLevel
-	(*Replication)(nil),           // 102: forestall.v1.Replication
-	(*BackupState)(nil),           // 103: forestall.v1.BackupState
-	(*ConfigState)(nil),           // 104: forestall.v1.ConfigState
-	(*PendingChange)(nil),         // 105: forestall.v1.PendingChange
-	(*SpecChange)(nil),            // 106: forestall.v1.SpecChange
-	(*AccessScope)(nil),           // 107: forestall.v1.AccessScope
-	(*RoleBinding)(nil),           // 108: forestall.v1.RoleBinding
-	(*LibvirtSpec)(nil),           // 109: forestall.v1.LibvirtSpec
-	(*LibvirtAdopt)(nil),          // 110: forestall.v1.LibvirtAdopt
-	(*VMSize)(nil),                // 111: forestall.v1.VMSize
-	(*MigrationSpec)(nil),         // 112: forestall.v1.MigrationSpec
-	(*VMInfo)(nil),                // 113: forestall.v1.VMInfo
-	(*VMTask)(nil),                // 114: forestall.v1.VMTask
-	(*RemedySpec)(nil),            // 115: forestall.v1.RemedySpec
-	(*RemedyAttempt)(nil),         // 116: forestall.v1.RemedyAttempt
-	(*PgBackRestSpec)(nil),        // 117: forestall.v1.PgBackRestSpec
-	(*RestoreSpec)(nil),           // 118: forestall.v1.RestoreSpec
-	(*RestoreTarget)(nil),         // 119: forestall.v1.RestoreTarget
-	nil,                           // 120: forestall.v1.Node.LabelsEntry
-	nil,                           // 121: forestall.v1.MonitoringSignal.AttributesEntry
-	nil,                           // 122: forestall.v1.MonitoringAlert.LabelsEntry
-	nil,                           // 123: forestall.v1.ProcessSpec.EnvEntry
-	nil,                           // 124: forestall.v1.PostgresSpec.SettingsEntry
-	nil,                           // 125: forestall.v1.RedisSpec.SettingsEntry
-	nil,                           // 126: forestall.v1.ProbeSpec.OptionsEntry
-	nil,                           // 127: forestall.v1.HostSelector.LabelsEntry
-	nil,                           // 128: forestall.v1.Policy.AutonomyForEntry
-	nil,                           // 129: forestall.v1.DataState.FlushedEntry
-	nil,                           // 130: forestall.v1.Operation.WeightsEntry
-	nil,                           // 131: forestall.v1.LibvirtSpec.SizesEntry
-	(*durationpb.Duration)(nil),   // 132: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 133: google.protobuf.Timestamp
-	(*structpb.Struct)(nil),       // 134: google.protobuf.Struct
+	(*MySQLSpec)(nil),             // 15: forestall.v1.MySQLSpec
+	(*RedisSpec)(nil),             // 16: forestall.v1.RedisSpec
+	(*RedisTLS)(nil),              // 17: forestall.v1.RedisTLS
+	(*RedisAdoptSpec)(nil),        // 18: forestall.v1.RedisAdoptSpec
+	(*ExternalSpec)(nil),          // 19: forestall.v1.ExternalSpec
+	(*ExternalEndpoint)(nil),      // 20: forestall.v1.ExternalEndpoint
+	(*SNMPSpec)(nil),              // 21: forestall.v1.SNMPSpec
+	(*SystemdSpec)(nil),           // 22: forestall.v1.SystemdSpec
+	(*SystemdUnit)(nil),           // 23: forestall.v1.SystemdUnit
+	(*RedisUser)(nil),             // 24: forestall.v1.RedisUser
+	(*Limits)(nil),                // 25: forestall.v1.Limits
+	(*HTTPCheck)(nil),             // 26: forestall.v1.HTTPCheck
+	(*MetricsSpec)(nil),           // 27: forestall.v1.MetricsSpec
+	(*MetricLimit)(nil),           // 28: forestall.v1.MetricLimit
+	(*ProbeSpec)(nil),             // 29: forestall.v1.ProbeSpec
+	(*ListenSpec)(nil),            // 30: forestall.v1.ListenSpec
+	(*ReadOnlySpec)(nil),          // 31: forestall.v1.ReadOnlySpec
+	(*RoleChecksSpec)(nil),        // 32: forestall.v1.RoleChecksSpec
+	(*StandbyRule)(nil),           // 33: forestall.v1.StandbyRule
+	(*HostSelector)(nil),          // 34: forestall.v1.HostSelector
+	(*StandbyOptions)(nil),        // 35: forestall.v1.StandbyOptions
+	(*StandbyWhen)(nil),           // 36: forestall.v1.StandbyWhen
+	(*StandbyMinimum)(nil),        // 37: forestall.v1.StandbyMinimum
+	(*Policy)(nil),                // 38: forestall.v1.Policy
+	(*Suspicion)(nil),             // 39: forestall.v1.Suspicion
+	(*OnFailure)(nil),             // 40: forestall.v1.OnFailure
+	(*Canary)(nil),                // 41: forestall.v1.Canary
+	(*Ramp)(nil),                  // 42: forestall.v1.Ramp
+	(*FailbackPolicy)(nil),        // 43: forestall.v1.FailbackPolicy
+	(*Benefit)(nil),               // 44: forestall.v1.Benefit
+	(*Window)(nil),                // 45: forestall.v1.Window
+	(*Group)(nil),                 // 46: forestall.v1.Group
+	(*Timing)(nil),                // 47: forestall.v1.Timing
+	(*ReadEndpoint)(nil),          // 48: forestall.v1.ReadEndpoint
+	(*Recovery)(nil),              // 49: forestall.v1.Recovery
+	(*Found)(nil),                 // 50: forestall.v1.Found
+	(*SyncState)(nil),             // 51: forestall.v1.SyncState
+	(*ControlLoss)(nil),           // 52: forestall.v1.ControlLoss
+	(*Resource)(nil),              // 53: forestall.v1.Resource
+	(*Evidence)(nil),              // 54: forestall.v1.Evidence
+	(*Forecast)(nil),              // 55: forestall.v1.Forecast
+	(*FailureScore)(nil),          // 56: forestall.v1.FailureScore
+	(*NodeRisk)(nil),              // 57: forestall.v1.NodeRisk
+	(*WatchedSeries)(nil),         // 58: forestall.v1.WatchedSeries
+	(*HostReport)(nil),            // 59: forestall.v1.HostReport
+	(*WatchdogCheck)(nil),         // 60: forestall.v1.WatchdogCheck
+	(*ShadowScore)(nil),           // 61: forestall.v1.ShadowScore
+	(*Contribution)(nil),          // 62: forestall.v1.Contribution
+	(*Observed)(nil),              // 63: forestall.v1.Observed
+	(*BrokenGlass)(nil),           // 64: forestall.v1.BrokenGlass
+	(*DataState)(nil),             // 65: forestall.v1.DataState
+	(*Synchrony)(nil),             // 66: forestall.v1.Synchrony
+	(*Position)(nil),              // 67: forestall.v1.Position
+	(*Operation)(nil),             // 68: forestall.v1.Operation
+	(*RolloutProgress)(nil),       // 69: forestall.v1.RolloutProgress
+	(*Version)(nil),               // 70: forestall.v1.Version
+	(*Revisions)(nil),             // 71: forestall.v1.Revisions
+	(*Revision)(nil),              // 72: forestall.v1.Revision
+	(*ManualFailover)(nil),        // 73: forestall.v1.ManualFailover
+	(*RolloutSpec)(nil),           // 74: forestall.v1.RolloutSpec
+	(*StepRecord)(nil),            // 75: forestall.v1.StepRecord
+	(*Outcome)(nil),               // 76: forestall.v1.Outcome
+	(*Decision)(nil),              // 77: forestall.v1.Decision
+	(*Guard)(nil),                 // 78: forestall.v1.Guard
+	(*Hold)(nil),                  // 79: forestall.v1.Hold
+	(*Storm)(nil),                 // 80: forestall.v1.Storm
+	(*Model)(nil),                 // 81: forestall.v1.Model
+	(*Promotion)(nil),             // 82: forestall.v1.Promotion
+	(*Tally)(nil),                 // 83: forestall.v1.Tally
+	(*Alarm)(nil),                 // 84: forestall.v1.Alarm
+	(*Alert)(nil),                 // 85: forestall.v1.Alert
+	(*Route)(nil),                 // 86: forestall.v1.Route
+	(*Endpoint)(nil),              // 87: forestall.v1.Endpoint
+	(*RouterStatus)(nil),          // 88: forestall.v1.RouterStatus
+	(*ReadStatus)(nil),            // 89: forestall.v1.ReadStatus
+	(*RouteFault)(nil),            // 90: forestall.v1.RouteFault
+	(*EndpointStatus)(nil),        // 91: forestall.v1.EndpointStatus
+	(*Copies)(nil),                // 92: forestall.v1.Copies
+	(*NeedlessMoves)(nil),         // 93: forestall.v1.NeedlessMoves
+	(*ThresholdMoves)(nil),        // 94: forestall.v1.ThresholdMoves
+	(*NearWork)(nil),              // 95: forestall.v1.NearWork
+	(*LostWeight)(nil),            // 96: forestall.v1.LostWeight
+	(*Event)(nil),                 // 97: forestall.v1.Event
+	(*Server)(nil),                // 98: forestall.v1.Server
+	(*JoinToken)(nil),             // 99: forestall.v1.JoinToken
+	(*Grant)(nil),                 // 100: forestall.v1.Grant
+	(*Protection)(nil),            // 101: forestall.v1.Protection
+	(*ProtectionLevel)(nil),       // 102: forestall.v1.ProtectionLevel
+	(*Replication)(nil),           // 103: forestall.v1.Replication
+	(*BackupState)(nil),           // 104: forestall.v1.BackupState
+	(*ConfigState)(nil),           // 105: forestall.v1.ConfigState
+	(*PendingChange)(nil),         // 106: forestall.v1.PendingChange
+	(*SpecChange)(nil),            // 107: forestall.v1.SpecChange
+	(*AccessScope)(nil),           // 108: forestall.v1.AccessScope
+	(*RoleBinding)(nil),           // 109: forestall.v1.RoleBinding
+	(*LibvirtSpec)(nil),           // 110: forestall.v1.LibvirtSpec
+	(*LibvirtAdopt)(nil),          // 111: forestall.v1.LibvirtAdopt
+	(*VMSize)(nil),                // 112: forestall.v1.VMSize
+	(*MigrationSpec)(nil),         // 113: forestall.v1.MigrationSpec
+	(*VMInfo)(nil),                // 114: forestall.v1.VMInfo
+	(*VMTask)(nil),                // 115: forestall.v1.VMTask
+	(*RemedySpec)(nil),            // 116: forestall.v1.RemedySpec
+	(*RemedyAttempt)(nil),         // 117: forestall.v1.RemedyAttempt
+	(*PgBackRestSpec)(nil),        // 118: forestall.v1.PgBackRestSpec
+	(*RestoreSpec)(nil),           // 119: forestall.v1.RestoreSpec
+	(*RestoreTarget)(nil),         // 120: forestall.v1.RestoreTarget
+	nil,                           // 121: forestall.v1.Node.LabelsEntry
+	nil,                           // 122: forestall.v1.MonitoringSignal.AttributesEntry
+	nil,                           // 123: forestall.v1.MonitoringAlert.LabelsEntry
+	nil,                           // 124: forestall.v1.ProcessSpec.EnvEntry
+	nil,                           // 125: forestall.v1.PostgresSpec.SettingsEntry
+	nil,                           // 126: forestall.v1.MySQLSpec.SettingsEntry
+	nil,                           // 127: forestall.v1.RedisSpec.SettingsEntry
+	nil,                           // 128: forestall.v1.ProbeSpec.OptionsEntry
+	nil,                           // 129: forestall.v1.HostSelector.LabelsEntry
+	nil,                           // 130: forestall.v1.Policy.AutonomyForEntry
+	nil,                           // 131: forestall.v1.DataState.FlushedEntry
+	nil,                           // 132: forestall.v1.Operation.WeightsEntry
+	nil,                           // 133: forestall.v1.LibvirtSpec.SizesEntry
+	(*durationpb.Duration)(nil),   // 134: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 135: google.protobuf.Timestamp
+	(*structpb.Struct)(nil),       // 136: google.protobuf.Struct
 }
 var file_forestall_v1_types_proto_depIdxs = []int32{
 	1,   // 0: forestall.v1.Environment.provider:type_name -> forestall.v1.HostProvider
 	2,   // 1: forestall.v1.HostProvider.sizes:type_name -> forestall.v1.HostSize
-	132, // 2: forestall.v1.HostProvider.join_timeout:type_name -> google.protobuf.Duration
-	132, // 3: forestall.v1.HostProvider.idle_timeout:type_name -> google.protobuf.Duration
+	134, // 2: forestall.v1.HostProvider.join_timeout:type_name -> google.protobuf.Duration
+	134, // 3: forestall.v1.HostProvider.idle_timeout:type_name -> google.protobuf.Duration
 	3,   // 4: forestall.v1.HostProvider.libvirt:type_name -> forestall.v1.LibvirtProvider
 	4,   // 5: forestall.v1.HostProvider.ec2:type_name -> forestall.v1.EC2Provider
-	133, // 6: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
-	133, // 7: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
-	89,  // 8: forestall.v1.Node.route_faults:type_name -> forestall.v1.RouteFault
-	56,  // 9: forestall.v1.Node.risk:type_name -> forestall.v1.NodeRisk
-	120, // 10: forestall.v1.Node.labels:type_name -> forestall.v1.Node.LabelsEntry
+	135, // 6: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
+	135, // 7: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
+	90,  // 8: forestall.v1.Node.route_faults:type_name -> forestall.v1.RouteFault
+	57,  // 9: forestall.v1.Node.risk:type_name -> forestall.v1.NodeRisk
+	121, // 10: forestall.v1.Node.labels:type_name -> forestall.v1.Node.LabelsEntry
 	6,   // 11: forestall.v1.Node.usage:type_name -> forestall.v1.NodeUsage
-	132, // 12: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
+	134, // 12: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
 	12,  // 13: forestall.v1.GroupSpec.process:type_name -> forestall.v1.ProcessSpec
-	26,  // 14: forestall.v1.GroupSpec.metrics:type_name -> forestall.v1.MetricsSpec
+	27,  // 14: forestall.v1.GroupSpec.metrics:type_name -> forestall.v1.MetricsSpec
 	8,   // 15: forestall.v1.GroupSpec.monitoring:type_name -> forestall.v1.MonitoringSpec
-	28,  // 16: forestall.v1.GroupSpec.probes:type_name -> forestall.v1.ProbeSpec
-	29,  // 17: forestall.v1.GroupSpec.listen:type_name -> forestall.v1.ListenSpec
-	32,  // 18: forestall.v1.GroupSpec.standbys:type_name -> forestall.v1.StandbyRule
-	37,  // 19: forestall.v1.GroupSpec.policy:type_name -> forestall.v1.Policy
+	29,  // 16: forestall.v1.GroupSpec.probes:type_name -> forestall.v1.ProbeSpec
+	30,  // 17: forestall.v1.GroupSpec.listen:type_name -> forestall.v1.ListenSpec
+	33,  // 18: forestall.v1.GroupSpec.standbys:type_name -> forestall.v1.StandbyRule
+	38,  // 19: forestall.v1.GroupSpec.policy:type_name -> forestall.v1.Policy
 	13,  // 20: forestall.v1.GroupSpec.postgres:type_name -> forestall.v1.PostgresSpec
-	15,  // 21: forestall.v1.GroupSpec.redis:type_name -> forestall.v1.RedisSpec
-	18,  // 22: forestall.v1.GroupSpec.external:type_name -> forestall.v1.ExternalSpec
-	21,  // 23: forestall.v1.GroupSpec.systemd:type_name -> forestall.v1.SystemdSpec
-	109, // 24: forestall.v1.GroupSpec.libvirt:type_name -> forestall.v1.LibvirtSpec
-	115, // 25: forestall.v1.GroupSpec.remedies:type_name -> forestall.v1.RemedySpec
-	33,  // 26: forestall.v1.GroupSpec.hosts:type_name -> forestall.v1.HostSelector
-	31,  // 27: forestall.v1.GroupSpec.role_checks:type_name -> forestall.v1.RoleChecksSpec
-	132, // 28: forestall.v1.GroupSpec.start_timeout:type_name -> google.protobuf.Duration
-	9,   // 29: forestall.v1.MonitoringSpec.signals:type_name -> forestall.v1.MonitoringSignal
-	10,  // 30: forestall.v1.MonitoringSpec.alerts:type_name -> forestall.v1.MonitoringAlert
-	121, // 31: forestall.v1.MonitoringSignal.attributes:type_name -> forestall.v1.MonitoringSignal.AttributesEntry
-	132, // 32: forestall.v1.MonitoringSignal.interval:type_name -> google.protobuf.Duration
-	132, // 33: forestall.v1.MonitoringSignal.max_age:type_name -> google.protobuf.Duration
-	122, // 34: forestall.v1.MonitoringAlert.labels:type_name -> forestall.v1.MonitoringAlert.LabelsEntry
-	132, // 35: forestall.v1.MonitoringAlert.max_age:type_name -> google.protobuf.Duration
-	123, // 36: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
-	24,  // 37: forestall.v1.ProcessSpec.limits:type_name -> forestall.v1.Limits
-	132, // 38: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
-	25,  // 39: forestall.v1.ProcessSpec.ready:type_name -> forestall.v1.HTTPCheck
-	25,  // 40: forestall.v1.ProcessSpec.drain:type_name -> forestall.v1.HTTPCheck
-	25,  // 41: forestall.v1.ProcessSpec.serve:type_name -> forestall.v1.HTTPCheck
-	124, // 42: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
-	132, // 43: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
-	132, // 44: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
-	14,  // 45: forestall.v1.PostgresSpec.adopt:type_name -> forestall.v1.AdoptSpec
-	14,  // 46: forestall.v1.PostgresSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
-	117, // 47: forestall.v1.PostgresSpec.pgbackrest:type_name -> forestall.v1.PgBackRestSpec
-	118, // 48: forestall.v1.PostgresSpec.restore:type_name -> forestall.v1.RestoreSpec
-	125, // 49: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
-	132, // 50: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
-	23,  // 51: forestall.v1.RedisSpec.users:type_name -> forestall.v1.RedisUser
-	16,  // 52: forestall.v1.RedisSpec.tls:type_name -> forestall.v1.RedisTLS
-	17,  // 53: forestall.v1.RedisSpec.adopt:type_name -> forestall.v1.RedisAdoptSpec
-	17,  // 54: forestall.v1.RedisSpec.adopt_replicas:type_name -> forestall.v1.RedisAdoptSpec
-	19,  // 55: forestall.v1.ExternalSpec.endpoints:type_name -> forestall.v1.ExternalEndpoint
-	20,  // 56: forestall.v1.ExternalSpec.snmp:type_name -> forestall.v1.SNMPSpec
-	132, // 57: forestall.v1.SNMPSpec.interval:type_name -> google.protobuf.Duration
-	22,  // 58: forestall.v1.SystemdSpec.units:type_name -> forestall.v1.SystemdUnit
-	132, // 59: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
-	27,  // 60: forestall.v1.MetricsSpec.limits:type_name -> forestall.v1.MetricLimit
-	25,  // 61: forestall.v1.ProbeSpec.http:type_name -> forestall.v1.HTTPCheck
-	132, // 62: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
-	132, // 63: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
-	126, // 64: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
-	132, // 65: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
-	132, // 66: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
-	132, // 67: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
-	30,  // 68: forestall.v1.ListenSpec.read_only:type_name -> forestall.v1.ReadOnlySpec
-	132, // 69: forestall.v1.ReadOnlySpec.max_lag:type_name -> google.protobuf.Duration
-	35,  // 70: forestall.v1.StandbyRule.when:type_name -> forestall.v1.StandbyWhen
-	36,  // 71: forestall.v1.StandbyRule.minimum:type_name -> forestall.v1.StandbyMinimum
-	33,  // 72: forestall.v1.StandbyRule.hosts:type_name -> forestall.v1.HostSelector
-	132, // 73: forestall.v1.StandbyRule.delay:type_name -> google.protobuf.Duration
-	127, // 74: forestall.v1.HostSelector.labels:type_name -> forestall.v1.HostSelector.LabelsEntry
-	132, // 75: forestall.v1.StandbyOptions.delay:type_name -> google.protobuf.Duration
-	128, // 76: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
-	132, // 77: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
-	38,  // 78: forestall.v1.Policy.suspicion:type_name -> forestall.v1.Suspicion
-	132, // 79: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
-	132, // 80: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
-	39,  // 81: forestall.v1.Policy.on_failure:type_name -> forestall.v1.OnFailure
-	40,  // 82: forestall.v1.Policy.canary:type_name -> forestall.v1.Canary
-	41,  // 83: forestall.v1.Policy.ramp:type_name -> forestall.v1.Ramp
-	132, // 84: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
-	132, // 85: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
-	42,  // 86: forestall.v1.Policy.failback:type_name -> forestall.v1.FailbackPolicy
-	132, // 87: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
-	43,  // 88: forestall.v1.Policy.benefit:type_name -> forestall.v1.Benefit
-	44,  // 89: forestall.v1.Policy.windows:type_name -> forestall.v1.Window
-	44,  // 90: forestall.v1.Policy.maintenance:type_name -> forestall.v1.Window
-	132, // 91: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
-	132, // 92: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
-	132, // 93: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
-	132, // 94: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
-	132, // 95: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
-	7,   // 96: forestall.v1.Group.spec:type_name -> forestall.v1.GroupSpec
-	133, // 97: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
-	133, // 98: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
-	133, // 99: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
-	85,  // 100: forestall.v1.Group.route:type_name -> forestall.v1.Route
-	133, // 101: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
-	52,  // 102: forestall.v1.Group.resources:type_name -> forestall.v1.Resource
-	55,  // 103: forestall.v1.Group.scores:type_name -> forestall.v1.FailureScore
-	89,  // 104: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
-	50,  // 105: forestall.v1.Group.sync:type_name -> forestall.v1.SyncState
-	51,  // 106: forestall.v1.Group.control_loss:type_name -> forestall.v1.ControlLoss
-	11,  // 107: forestall.v1.Group.unit_move:type_name -> forestall.v1.UnitMove
-	95,  // 108: forestall.v1.Group.lost_weights:type_name -> forestall.v1.LostWeight
-	94,  // 109: forestall.v1.Group.near:type_name -> forestall.v1.NearWork
-	48,  // 110: forestall.v1.Group.recovery:type_name -> forestall.v1.Recovery
-	100, // 111: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
-	116, // 112: forestall.v1.Group.remedies:type_name -> forestall.v1.RemedyAttempt
-	47,  // 113: forestall.v1.Group.reads:type_name -> forestall.v1.ReadEndpoint
-	70,  // 114: forestall.v1.Group.revisions:type_name -> forestall.v1.Revisions
-	46,  // 115: forestall.v1.Group.timing:type_name -> forestall.v1.Timing
-	132, // 116: forestall.v1.Group.tolerance:type_name -> google.protobuf.Duration
-	132, // 117: forestall.v1.Group.lease:type_name -> google.protobuf.Duration
-	132, // 118: forestall.v1.Timing.lease:type_name -> google.protobuf.Duration
-	132, // 119: forestall.v1.Timing.outstanding:type_name -> google.protobuf.Duration
-	133, // 120: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
-	49,  // 121: forestall.v1.Recovery.found:type_name -> forestall.v1.Found
-	52,  // 122: forestall.v1.Found.resource:type_name -> forestall.v1.Resource
-	65,  // 123: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
-	65,  // 124: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
-	133, // 125: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
-	133, // 126: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
-	133, // 127: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
-	133, // 128: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
-	133, // 129: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
-	133, // 130: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
-	102, // 131: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
-	103, // 132: forestall.v1.Resource.backup:type_name -> forestall.v1.BackupState
-	104, // 133: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
-	113, // 134: forestall.v1.Resource.vm:type_name -> forestall.v1.VMInfo
-	34,  // 135: forestall.v1.Resource.standby:type_name -> forestall.v1.StandbyOptions
-	54,  // 136: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
-	133, // 137: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
-	132, // 138: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
-	132, // 139: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
-	132, // 140: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
-	132, // 141: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
-	132, // 142: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
-	132, // 143: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
-	133, // 144: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
-	61,  // 145: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
-	54,  // 146: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
-	132, // 147: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
-	60,  // 148: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
-	61,  // 149: forestall.v1.NodeRisk.why:type_name -> forestall.v1.Contribution
-	56,  // 150: forestall.v1.HostReport.risk:type_name -> forestall.v1.NodeRisk
-	57,  // 151: forestall.v1.HostReport.watched:type_name -> forestall.v1.WatchedSeries
-	59,  // 152: forestall.v1.HostReport.watchdog:type_name -> forestall.v1.WatchdogCheck
-	133, // 153: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
-	64,  // 154: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
-	63,  // 155: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
-	104, // 156: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
-	113, // 157: forestall.v1.Observed.vm:type_name -> forestall.v1.VMInfo
-	103, // 158: forestall.v1.Observed.backup:type_name -> forestall.v1.BackupState
-	133, // 159: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
-	66,  // 160: forestall.v1.DataState.received:type_name -> forestall.v1.Position
-	66,  // 161: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
-	132, // 162: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
-	65,  // 163: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
-	129, // 164: forestall.v1.DataState.flushed:type_name -> forestall.v1.DataState.FlushedEntry
-	133, // 165: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
-	74,  // 166: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
-	85,  // 167: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
-	133, // 168: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
-	133, // 169: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
-	75,  // 170: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
-	130, // 171: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
-	66,  // 172: forestall.v1.Operation.final:type_name -> forestall.v1.Position
-	72,  // 173: forestall.v1.Operation.manual:type_name -> forestall.v1.ManualFailover
-	73,  // 174: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
-	132, // 175: forestall.v1.Operation.horizon:type_name -> google.protobuf.Duration
-	119, // 176: forestall.v1.Operation.target:type_name -> forestall.v1.RestoreTarget
-	68,  // 177: forestall.v1.Operation.progress:type_name -> forestall.v1.RolloutProgress
-	69,  // 178: forestall.v1.RolloutProgress.from:type_name -> forestall.v1.Version
-	69,  // 179: forestall.v1.RolloutProgress.to:type_name -> forestall.v1.Version
-	71,  // 180: forestall.v1.Revisions.earlier:type_name -> forestall.v1.Revision
-	7,   // 181: forestall.v1.Revision.spec:type_name -> forestall.v1.GroupSpec
-	132, // 182: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
-	132, // 183: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
-	44,  // 184: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
-	133, // 185: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
-	133, // 186: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
-	132, // 187: forestall.v1.StepRecord.paused:type_name -> google.protobuf.Duration
-	132, // 188: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
-	133, // 189: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
-	133, // 190: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
-	77,  // 191: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
-	134, // 192: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
-	75,  // 193: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
-	132, // 194: forestall.v1.Decision.horizon:type_name -> google.protobuf.Duration
-	133, // 195: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
-	133, // 196: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
-	133, // 197: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
-	133, // 198: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
-	133, // 199: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
-	81,  // 200: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
-	82,  // 201: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
-	82,  // 202: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
-	133, // 203: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
-	75,  // 204: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
-	132, // 205: forestall.v1.Alarm.horizon:type_name -> google.protobuf.Duration
-	133, // 206: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
-	133, // 207: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
-	29,  // 208: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
-	86,  // 209: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
-	133, // 210: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
-	90,  // 211: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
-	88,  // 212: forestall.v1.RouterStatus.reads:type_name -> forestall.v1.ReadStatus
-	91,  // 213: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
-	132, // 214: forestall.v1.EndpointStatus.longest_wait:type_name -> google.protobuf.Duration
-	132, // 215: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
-	93,  // 216: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
-	133, // 217: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
-	134, // 218: forestall.v1.Event.object:type_name -> google.protobuf.Struct
-	132, // 219: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
-	133, // 220: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	133, // 221: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	99,  // 222: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
-	107, // 223: forestall.v1.JoinToken.scope:type_name -> forestall.v1.AccessScope
-	133, // 224: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
-	133, // 225: forestall.v1.Protection.checked_at:type_name -> google.protobuf.Timestamp
-	101, // 226: forestall.v1.Protection.environment:type_name -> forestall.v1.ProtectionLevel
-	133, // 227: forestall.v1.ProtectionLevel.checked_at:type_name -> google.protobuf.Timestamp
-	132, // 228: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
-	133, // 229: forestall.v1.BackupState.last_backup:type_name -> google.protobuf.Timestamp
-	133, // 230: forestall.v1.BackupState.due:type_name -> google.protobuf.Timestamp
-	133, // 231: forestall.v1.BackupState.last_archived:type_name -> google.protobuf.Timestamp
-	133, // 232: forestall.v1.BackupState.failing_since:type_name -> google.protobuf.Timestamp
-	105, // 233: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
-	108, // 234: forestall.v1.AccessScope.roles:type_name -> forestall.v1.RoleBinding
-	110, // 235: forestall.v1.LibvirtSpec.adopt:type_name -> forestall.v1.LibvirtAdopt
-	131, // 236: forestall.v1.LibvirtSpec.sizes:type_name -> forestall.v1.LibvirtSpec.SizesEntry
-	132, // 237: forestall.v1.LibvirtSpec.stop_grace:type_name -> google.protobuf.Duration
-	112, // 238: forestall.v1.LibvirtSpec.migration:type_name -> forestall.v1.MigrationSpec
-	132, // 239: forestall.v1.LibvirtSpec.reset_after:type_name -> google.protobuf.Duration
-	132, // 240: forestall.v1.MigrationSpec.timeout:type_name -> google.protobuf.Duration
-	132, // 241: forestall.v1.MigrationSpec.max_downtime:type_name -> google.protobuf.Duration
-	132, // 242: forestall.v1.RemedySpec.timeout:type_name -> google.protobuf.Duration
-	133, // 243: forestall.v1.RemedyAttempt.at:type_name -> google.protobuf.Timestamp
-	117, // 244: forestall.v1.RestoreSpec.from:type_name -> forestall.v1.PgBackRestSpec
-	119, // 245: forestall.v1.RestoreSpec.target:type_name -> forestall.v1.RestoreTarget
-	66,  // 246: forestall.v1.DataState.FlushedEntry.value:type_name -> forestall.v1.Position
-	111, // 247: forestall.v1.LibvirtSpec.SizesEntry.value:type_name -> forestall.v1.VMSize
-	248, // [248:248] is the sub-list for method output_type
-	248, // [248:248] is the sub-list for method input_type
-	248, // [248:248] is the sub-list for extension type_name
-	248, // [248:248] is the sub-list for extension extendee
-	0,   // [0:248] is the sub-list for field type_name
+	16,  // 21: forestall.v1.GroupSpec.redis:type_name -> forestall.v1.RedisSpec
+	15,  // 22: forestall.v1.GroupSpec.mysql:type_name -> forestall.v1.MySQLSpec
+	19,  // 23: forestall.v1.GroupSpec.external:type_name -> forestall.v1.ExternalSpec
+	22,  // 24: forestall.v1.GroupSpec.systemd:type_name -> forestall.v1.SystemdSpec
+	110, // 25: forestall.v1.GroupSpec.libvirt:type_name -> forestall.v1.LibvirtSpec
+	116, // 26: forestall.v1.GroupSpec.remedies:type_name -> forestall.v1.RemedySpec
+	34,  // 27: forestall.v1.GroupSpec.hosts:type_name -> forestall.v1.HostSelector
+	32,  // 28: forestall.v1.GroupSpec.role_checks:type_name -> forestall.v1.RoleChecksSpec
+	134, // 29: forestall.v1.GroupSpec.start_timeout:type_name -> google.protobuf.Duration
+	9,   // 30: forestall.v1.MonitoringSpec.signals:type_name -> forestall.v1.MonitoringSignal
+	10,  // 31: forestall.v1.MonitoringSpec.alerts:type_name -> forestall.v1.MonitoringAlert
+	122, // 32: forestall.v1.MonitoringSignal.attributes:type_name -> forestall.v1.MonitoringSignal.AttributesEntry
+	134, // 33: forestall.v1.MonitoringSignal.interval:type_name -> google.protobuf.Duration
+	134, // 34: forestall.v1.MonitoringSignal.max_age:type_name -> google.protobuf.Duration
+	123, // 35: forestall.v1.MonitoringAlert.labels:type_name -> forestall.v1.MonitoringAlert.LabelsEntry
+	134, // 36: forestall.v1.MonitoringAlert.max_age:type_name -> google.protobuf.Duration
+	124, // 37: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
+	25,  // 38: forestall.v1.ProcessSpec.limits:type_name -> forestall.v1.Limits
+	134, // 39: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
+	26,  // 40: forestall.v1.ProcessSpec.ready:type_name -> forestall.v1.HTTPCheck
+	26,  // 41: forestall.v1.ProcessSpec.drain:type_name -> forestall.v1.HTTPCheck
+	26,  // 42: forestall.v1.ProcessSpec.serve:type_name -> forestall.v1.HTTPCheck
+	125, // 43: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
+	134, // 44: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
+	134, // 45: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
+	14,  // 46: forestall.v1.PostgresSpec.adopt:type_name -> forestall.v1.AdoptSpec
+	14,  // 47: forestall.v1.PostgresSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
+	118, // 48: forestall.v1.PostgresSpec.pgbackrest:type_name -> forestall.v1.PgBackRestSpec
+	119, // 49: forestall.v1.PostgresSpec.restore:type_name -> forestall.v1.RestoreSpec
+	126, // 50: forestall.v1.MySQLSpec.settings:type_name -> forestall.v1.MySQLSpec.SettingsEntry
+	134, // 51: forestall.v1.MySQLSpec.drain_for:type_name -> google.protobuf.Duration
+	134, // 52: forestall.v1.MySQLSpec.stop_grace:type_name -> google.protobuf.Duration
+	14,  // 53: forestall.v1.MySQLSpec.adopt:type_name -> forestall.v1.AdoptSpec
+	14,  // 54: forestall.v1.MySQLSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
+	127, // 55: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
+	134, // 56: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
+	24,  // 57: forestall.v1.RedisSpec.users:type_name -> forestall.v1.RedisUser
+	17,  // 58: forestall.v1.RedisSpec.tls:type_name -> forestall.v1.RedisTLS
+	18,  // 59: forestall.v1.RedisSpec.adopt:type_name -> forestall.v1.RedisAdoptSpec
+	18,  // 60: forestall.v1.RedisSpec.adopt_replicas:type_name -> forestall.v1.RedisAdoptSpec
+	20,  // 61: forestall.v1.ExternalSpec.endpoints:type_name -> forestall.v1.ExternalEndpoint
+	21,  // 62: forestall.v1.ExternalSpec.snmp:type_name -> forestall.v1.SNMPSpec
+	134, // 63: forestall.v1.SNMPSpec.interval:type_name -> google.protobuf.Duration
+	23,  // 64: forestall.v1.SystemdSpec.units:type_name -> forestall.v1.SystemdUnit
+	134, // 65: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
+	28,  // 66: forestall.v1.MetricsSpec.limits:type_name -> forestall.v1.MetricLimit
+	26,  // 67: forestall.v1.ProbeSpec.http:type_name -> forestall.v1.HTTPCheck
+	134, // 68: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
+	134, // 69: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
+	128, // 70: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
+	134, // 71: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
+	134, // 72: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
+	134, // 73: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
+	31,  // 74: forestall.v1.ListenSpec.read_only:type_name -> forestall.v1.ReadOnlySpec
+	134, // 75: forestall.v1.ReadOnlySpec.max_lag:type_name -> google.protobuf.Duration
+	36,  // 76: forestall.v1.StandbyRule.when:type_name -> forestall.v1.StandbyWhen
+	37,  // 77: forestall.v1.StandbyRule.minimum:type_name -> forestall.v1.StandbyMinimum
+	34,  // 78: forestall.v1.StandbyRule.hosts:type_name -> forestall.v1.HostSelector
+	134, // 79: forestall.v1.StandbyRule.delay:type_name -> google.protobuf.Duration
+	129, // 80: forestall.v1.HostSelector.labels:type_name -> forestall.v1.HostSelector.LabelsEntry
+	134, // 81: forestall.v1.StandbyOptions.delay:type_name -> google.protobuf.Duration
+	130, // 82: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
+	134, // 83: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
+	39,  // 84: forestall.v1.Policy.suspicion:type_name -> forestall.v1.Suspicion
+	134, // 85: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
+	134, // 86: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
+	40,  // 87: forestall.v1.Policy.on_failure:type_name -> forestall.v1.OnFailure
+	41,  // 88: forestall.v1.Policy.canary:type_name -> forestall.v1.Canary
+	42,  // 89: forestall.v1.Policy.ramp:type_name -> forestall.v1.Ramp
+	134, // 90: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
+	134, // 91: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
+	43,  // 92: forestall.v1.Policy.failback:type_name -> forestall.v1.FailbackPolicy
+	134, // 93: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
+	44,  // 94: forestall.v1.Policy.benefit:type_name -> forestall.v1.Benefit
+	45,  // 95: forestall.v1.Policy.windows:type_name -> forestall.v1.Window
+	45,  // 96: forestall.v1.Policy.maintenance:type_name -> forestall.v1.Window
+	134, // 97: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
+	134, // 98: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
+	134, // 99: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
+	134, // 100: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
+	134, // 101: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
+	7,   // 102: forestall.v1.Group.spec:type_name -> forestall.v1.GroupSpec
+	135, // 103: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
+	135, // 104: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
+	135, // 105: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
+	86,  // 106: forestall.v1.Group.route:type_name -> forestall.v1.Route
+	135, // 107: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
+	53,  // 108: forestall.v1.Group.resources:type_name -> forestall.v1.Resource
+	56,  // 109: forestall.v1.Group.scores:type_name -> forestall.v1.FailureScore
+	90,  // 110: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
+	51,  // 111: forestall.v1.Group.sync:type_name -> forestall.v1.SyncState
+	52,  // 112: forestall.v1.Group.control_loss:type_name -> forestall.v1.ControlLoss
+	11,  // 113: forestall.v1.Group.unit_move:type_name -> forestall.v1.UnitMove
+	96,  // 114: forestall.v1.Group.lost_weights:type_name -> forestall.v1.LostWeight
+	95,  // 115: forestall.v1.Group.near:type_name -> forestall.v1.NearWork
+	49,  // 116: forestall.v1.Group.recovery:type_name -> forestall.v1.Recovery
+	101, // 117: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
+	117, // 118: forestall.v1.Group.remedies:type_name -> forestall.v1.RemedyAttempt
+	48,  // 119: forestall.v1.Group.reads:type_name -> forestall.v1.ReadEndpoint
+	71,  // 120: forestall.v1.Group.revisions:type_name -> forestall.v1.Revisions
+	47,  // 121: forestall.v1.Group.timing:type_name -> forestall.v1.Timing
+	134, // 122: forestall.v1.Group.tolerance:type_name -> google.protobuf.Duration
+	134, // 123: forestall.v1.Group.lease:type_name -> google.protobuf.Duration
+	134, // 124: forestall.v1.Timing.lease:type_name -> google.protobuf.Duration
+	134, // 125: forestall.v1.Timing.outstanding:type_name -> google.protobuf.Duration
+	135, // 126: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
+	50,  // 127: forestall.v1.Recovery.found:type_name -> forestall.v1.Found
+	53,  // 128: forestall.v1.Found.resource:type_name -> forestall.v1.Resource
+	66,  // 129: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
+	66,  // 130: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
+	135, // 131: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
+	135, // 132: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
+	135, // 133: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
+	135, // 134: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
+	135, // 135: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
+	135, // 136: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
+	103, // 137: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
+	104, // 138: forestall.v1.Resource.backup:type_name -> forestall.v1.BackupState
+	105, // 139: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
+	114, // 140: forestall.v1.Resource.vm:type_name -> forestall.v1.VMInfo
+	35,  // 141: forestall.v1.Resource.standby:type_name -> forestall.v1.StandbyOptions
+	55,  // 142: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
+	135, // 143: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
+	134, // 144: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
+	134, // 145: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
+	134, // 146: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
+	134, // 147: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
+	134, // 148: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
+	134, // 149: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
+	135, // 150: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
+	62,  // 151: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
+	55,  // 152: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
+	134, // 153: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
+	61,  // 154: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
+	62,  // 155: forestall.v1.NodeRisk.why:type_name -> forestall.v1.Contribution
+	57,  // 156: forestall.v1.HostReport.risk:type_name -> forestall.v1.NodeRisk
+	58,  // 157: forestall.v1.HostReport.watched:type_name -> forestall.v1.WatchedSeries
+	60,  // 158: forestall.v1.HostReport.watchdog:type_name -> forestall.v1.WatchdogCheck
+	135, // 159: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
+	65,  // 160: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
+	64,  // 161: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
+	105, // 162: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
+	114, // 163: forestall.v1.Observed.vm:type_name -> forestall.v1.VMInfo
+	104, // 164: forestall.v1.Observed.backup:type_name -> forestall.v1.BackupState
+	135, // 165: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
+	67,  // 166: forestall.v1.DataState.received:type_name -> forestall.v1.Position
+	67,  // 167: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
+	134, // 168: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
+	66,  // 169: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
+	131, // 170: forestall.v1.DataState.flushed:type_name -> forestall.v1.DataState.FlushedEntry
+	135, // 171: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
+	75,  // 172: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
+	86,  // 173: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
+	135, // 174: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
+	135, // 175: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
+	76,  // 176: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
+	132, // 177: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
+	67,  // 178: forestall.v1.Operation.final:type_name -> forestall.v1.Position
+	73,  // 179: forestall.v1.Operation.manual:type_name -> forestall.v1.ManualFailover
+	74,  // 180: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
+	134, // 181: forestall.v1.Operation.horizon:type_name -> google.protobuf.Duration
+	120, // 182: forestall.v1.Operation.target:type_name -> forestall.v1.RestoreTarget
+	69,  // 183: forestall.v1.Operation.progress:type_name -> forestall.v1.RolloutProgress
+	70,  // 184: forestall.v1.RolloutProgress.from:type_name -> forestall.v1.Version
+	70,  // 185: forestall.v1.RolloutProgress.to:type_name -> forestall.v1.Version
+	72,  // 186: forestall.v1.Revisions.earlier:type_name -> forestall.v1.Revision
+	7,   // 187: forestall.v1.Revision.spec:type_name -> forestall.v1.GroupSpec
+	134, // 188: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
+	134, // 189: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
+	45,  // 190: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
+	135, // 191: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
+	135, // 192: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
+	134, // 193: forestall.v1.StepRecord.paused:type_name -> google.protobuf.Duration
+	134, // 194: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
+	135, // 195: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
+	135, // 196: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
+	78,  // 197: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
+	136, // 198: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
+	76,  // 199: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
+	134, // 200: forestall.v1.Decision.horizon:type_name -> google.protobuf.Duration
+	135, // 201: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
+	135, // 202: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
+	135, // 203: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
+	135, // 204: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
+	135, // 205: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
+	82,  // 206: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
+	83,  // 207: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
+	83,  // 208: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
+	135, // 209: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
+	76,  // 210: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
+	134, // 211: forestall.v1.Alarm.horizon:type_name -> google.protobuf.Duration
+	135, // 212: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
+	135, // 213: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
+	30,  // 214: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
+	87,  // 215: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
+	135, // 216: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
+	91,  // 217: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
+	89,  // 218: forestall.v1.RouterStatus.reads:type_name -> forestall.v1.ReadStatus
+	92,  // 219: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
+	134, // 220: forestall.v1.EndpointStatus.longest_wait:type_name -> google.protobuf.Duration
+	134, // 221: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
+	94,  // 222: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
+	135, // 223: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
+	136, // 224: forestall.v1.Event.object:type_name -> google.protobuf.Struct
+	134, // 225: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
+	135, // 226: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	135, // 227: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	100, // 228: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
+	108, // 229: forestall.v1.JoinToken.scope:type_name -> forestall.v1.AccessScope
+	135, // 230: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
+	135, // 231: forestall.v1.Protection.checked_at:type_name -> google.protobuf.Timestamp
+	102, // 232: forestall.v1.Protection.environment:type_name -> forestall.v1.ProtectionLevel
+	135, // 233: forestall.v1.ProtectionLevel.checked_at:type_name -> google.protobuf.Timestamp
+	134, // 234: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
+	135, // 235: forestall.v1.BackupState.last_backup:type_name -> google.protobuf.Timestamp
+	135, // 236: forestall.v1.BackupState.due:type_name -> google.protobuf.Timestamp
+	135, // 237: forestall.v1.BackupState.last_archived:type_name -> google.protobuf.Timestamp
+	135, // 238: forestall.v1.BackupState.failing_since:type_name -> google.protobuf.Timestamp
+	106, // 239: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
+	109, // 240: forestall.v1.AccessScope.roles:type_name -> forestall.v1.RoleBinding
+	111, // 241: forestall.v1.LibvirtSpec.adopt:type_name -> forestall.v1.LibvirtAdopt
+	133, // 242: forestall.v1.LibvirtSpec.sizes:type_name -> forestall.v1.LibvirtSpec.SizesEntry
+	134, // 243: forestall.v1.LibvirtSpec.stop_grace:type_name -> google.protobuf.Duration
+	113, // 244: forestall.v1.LibvirtSpec.migration:type_name -> forestall.v1.MigrationSpec
+	134, // 245: forestall.v1.LibvirtSpec.reset_after:type_name -> google.protobuf.Duration
+	134, // 246: forestall.v1.MigrationSpec.timeout:type_name -> google.protobuf.Duration
+	134, // 247: forestall.v1.MigrationSpec.max_downtime:type_name -> google.protobuf.Duration
+	134, // 248: forestall.v1.RemedySpec.timeout:type_name -> google.protobuf.Duration
+	135, // 249: forestall.v1.RemedyAttempt.at:type_name -> google.protobuf.Timestamp
+	118, // 250: forestall.v1.RestoreSpec.from:type_name -> forestall.v1.PgBackRestSpec
+	120, // 251: forestall.v1.RestoreSpec.target:type_name -> forestall.v1.RestoreTarget
+	67,  // 252: forestall.v1.DataState.FlushedEntry.value:type_name -> forestall.v1.Position
+	112, // 253: forestall.v1.LibvirtSpec.SizesEntry.value:type_name -> forestall.v1.VMSize
+	254, // [254:254] is the sub-list for method output_type
+	254, // [254:254] is the sub-list for method input_type
+	254, // [254:254] is the sub-list for extension type_name
+	254, // [254:254] is the sub-list for extension extendee
+	0,   // [0:254] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_types_proto_init() }
@@ -13521,14 +13729,14 @@ func file_forestall_v1_types_proto_init() {
 	}
 	file_forestall_v1_types_proto_msgTypes[5].OneofWrappers = []any{}
 	file_forestall_v1_types_proto_msgTypes[6].OneofWrappers = []any{}
-	file_forestall_v1_types_proto_msgTypes[97].OneofWrappers = []any{}
+	file_forestall_v1_types_proto_msgTypes[98].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forestall_v1_types_proto_rawDesc), len(file_forestall_v1_types_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   132,
+			NumMessages:   134,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

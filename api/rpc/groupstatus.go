@@ -83,7 +83,7 @@ func (v statusView) replication(members []forestall.Resource, r forestall.Resour
 	// A disconnected standby cannot know its own lag. A delayed one reports its source before it
 	// has reconnected.
 	if d.Source == "" || r.Standby.Delay > 0 {
-		out.LagBytes = max(out.LagBytes, int64(d.Replayed.Behind(primary.Replayed)))
+		out.LagBytes = max(out.LagBytes, int64(primary.LogSize(d.Replayed, primary.Replayed)))
 	}
 	switch {
 	case d.Source == "":

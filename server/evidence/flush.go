@@ -73,7 +73,7 @@ func (g *group) noteFlush(o forestall.Observed) {
 	if o.Resource == g.primary {
 		if d != nil && d.Role == forestall.RoleWriter {
 			g.noteConfirmations(d.Flushed, o.At)
-			g.written, g.writtenAt = d.Received, o.At
+			g.written, g.writtenAt, g.offsetSize = d.Received, o.At, d.OffsetSize
 			g.recent = append(g.recent, primaryReport{d.Received, o.At})
 			for o.At.Sub(g.recent[0].at) > recentWrites {
 				g.earlier, g.recent = g.recent[0].position, slices.Delete(g.recent, 0, 1)
@@ -106,7 +106,7 @@ func (g *group) noteFlush(o forestall.Observed) {
 		p.replayed = d.Replayed
 	}
 	if d != nil {
-		p.lag = withLag(p.lag, g.written, d.Received, o.At)
+		p.lag = withLag(p.lag, forestall.DataState{Received: g.written, OffsetSize: g.offsetSize}, d.Received, o.At)
 	}
 	if g.progress == nil {
 		g.progress = map[forestall.ResourceID]progress{}

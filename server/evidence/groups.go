@@ -25,12 +25,13 @@ type group struct {
 	// probesWork is true once the probes of a member have passed on its own node.
 	probesWork bool
 
-	written   forestall.Position // as last reported by the primary
-	writtenAt time.Time
-	confirmed map[forestall.ResourceID]confirmation
-	recent    []primaryReport                   // of the last recentWrites before writtenAt, oldest first
-	earlier   forestall.Position                // the primary's last position before those
-	progress  map[forestall.ResourceID]progress // of the standbys, under this primary
+	written    forestall.Position // as last reported by the primary
+	offsetSize forestall.Bytes
+	writtenAt  time.Time
+	confirmed  map[forestall.ResourceID]confirmation
+	recent     []primaryReport                   // of the last recentWrites before writtenAt, oldest first
+	earlier    forestall.Position                // the primary's last position before those
+	progress   map[forestall.ResourceID]progress // of the standbys, under this primary
 }
 
 // Tick updates resource ownership from state, drops deleted resources and scores the

@@ -14,11 +14,11 @@ type lagSample struct {
 }
 
 // withLag appends a standby's report to its samples of the last recentWrites.
-func withLag(samples []lagSample, written, received forestall.Position, at time.Time) []lagSample {
-	if !written.Known() || !received.Known() {
+func withLag(samples []lagSample, primary forestall.DataState, received forestall.Position, at time.Time) []lagSample {
+	if !primary.Received.Known() || !received.Known() {
 		return samples
 	}
-	lag := received.Behind(written)
+	lag := primary.LogSize(received, primary.Received)
 	// A sample that is not larger than a later one can never be the peak.
 	samples = slices.DeleteFunc(samples, func(s lagSample) bool { return s.bytes <= lag || at.Sub(s.at) > recentWrites })
 	return append(samples, lagSample{lag, at})

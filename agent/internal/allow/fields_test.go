@@ -164,6 +164,7 @@ var samples = map[string][2]string{
 	"libvirt-uri":       {"qemu+ssh://192.0.2.7/system", "qemu+ssh://198.51.100.7/system"},
 	"environment":       {"LD_PRELOAD=/opt/shop/x.so", "LD_PRELOAD=/opt/other/x.so"},
 	"postgres-settings": {"log_directory=/etc/shop/log", "log_directory=/etc/other/log"},
+	"mysql-settings":    {"plugin-dir=/opt/shop/lib", "plugin-dir=/opt/other/lib"},
 	"redis-settings":    {"loadmodule=/opt/shop/x.so", "loadmodule=/opt/other/x.so"},
 	"access-rules":      {"host all @/etc/shop/x all md5", "host all @/etc/other/x all md5"},
 }

@@ -62,10 +62,10 @@ func (h *history) lag(replayed forestall.Position, at time.Time) (lag time.Durat
 }
 
 // lagBytes returns the amount of log that a standby had not replayed at the given time.
-func (h *history) lagBytes(replayed forestall.Position, at time.Time) forestall.Bytes {
+func (h *history) lagBytes(primary forestall.DataState, replayed forestall.Position, at time.Time) forestall.Bytes {
 	for i, s := range slices.Backward(h.samples) {
 		if i == 0 || !s.at.After(at) {
-			return replayed.Behind(s.position)
+			return primary.LogSize(replayed, s.position)
 		}
 	}
 	return 0

@@ -68,7 +68,7 @@ func (s *Service) Standing(r forestall.Resource) Standing {
 	st, now := g.states[r.ID], time.Now()
 	return Standing{
 		Ready:       st.ready,
-		Lag:         max(st.data.LagBytes, g.log.lagBytes(st.data.Replayed, st.dataAt)),
+		Lag:         max(st.data.LagBytes, g.log.lagBytes(g.primary, st.data.Replayed, st.dataAt)),
 		LagKnown:    st.data.Replayed.Known() && (now.Sub(g.primaryAt) < freshFor || !g.missesWrites(st, now)),
 		Synchronous: slices.Contains(g.primary.Synchronous, r.ID) && now.Sub(g.primaryAt) < maxSilence,
 	}

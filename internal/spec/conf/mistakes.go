@@ -89,6 +89,9 @@ func (m *mistakes) checkAmounts(s forestall.GroupSpec) {
 	if s.Postgres != nil {
 		m.checkLag("postgres.max_lag", s.Postgres.MaxLag)
 	}
+	if s.MySQL != nil {
+		m.checkLag("mysql.max_lag", s.MySQL.MaxLag)
+	}
 	if s.Redis != nil {
 		m.checkLag("redis.max_lag", s.Redis.MaxLag)
 	}

@@ -26,6 +26,9 @@ var scanners = map[string]scanner{
 	"pg_hba.conf": func(refs *list, _ forestall.GroupSpec, v forestall.RestrictedValue) {
 		refs.accessRules(func(i int) string { return fmt.Sprintf("%s[%d]", v.Field, i) }, "", v.Lines)
 	},
+	"my.cnf": func(refs *list, _ forestall.GroupSpec, v forestall.RestrictedValue) {
+		eachSetting(v, refs.mysqlSetting)
+	},
 	"redis-modules": func(refs *list, _ forestall.GroupSpec, v forestall.RestrictedValue) {
 		for i, module := range v.Lines {
 			refs.redisSetting(fmt.Sprintf("%s[%d]", v.Field, i), "loadmodule", module)

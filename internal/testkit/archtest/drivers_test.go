@@ -10,7 +10,7 @@ import (
 )
 
 func TestServerAndAgentDoNotNameDatabaseDrivers(t *testing.T) {
-	forbidden := []string{"Postgres", "PostgresSpec", "Redis", "RedisSpec", `"postgres"`, `"redis"`}
+	forbidden := []string{"Postgres", "PostgresSpec", "MySQL", "MySQLSpec", `"mysql"`, "Redis", "RedisSpec", `"postgres"`, `"redis"`}
 	for _, p := range list(t, "-e", "./server/...", "./agent/...") {
 		if relative(p.ImportPath) == planner+"fixture" {
 			continue

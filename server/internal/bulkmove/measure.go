@@ -118,7 +118,7 @@ func (in Input) behind(primary forestall.Resource) (bytes map[forestall.Resource
 			if bytes == nil {
 				bytes = map[forestall.ResourceID]uint64{}
 			}
-			bytes[r.ID] = uint64(has.Behind(written))
+			bytes[r.ID] = uint64(last.Data.LogSize(has, written))
 		}
 	}
 	return bytes
