@@ -13,6 +13,7 @@ import (
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/external"
 	"github.com/forestall/forestall/drivers/libvirt"
+	"github.com/forestall/forestall/drivers/mysql"
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/drivers/postgres"
 	"github.com/forestall/forestall/drivers/process"
@@ -46,6 +47,15 @@ var driverTable = []driverEntry{
 		killer: func(dir string, _ forestall.ResourceID, _ string) owned.Killer { return postgres.DefaultKiller(dir) },
 		stop: func(ctx context.Context, dir string, _ forestall.ResourceID, _ string) error {
 			return postgres.Stop(ctx, dir)
+		},
+	},
+	{
+		new:    func(_ agent.Config, log *slog.Logger) drivers.Driver { return mysql.New(mysql.Config{Log: log}) },
+		owns:   mysql.Owns,
+		locate: func(dir string, _ forestall.ResourceID, _ string) (owned.Killer, error) { return mysql.Locate(dir) },
+		killer: func(dir string, _ forestall.ResourceID, _ string) owned.Killer { return mysql.DefaultKiller(dir) },
+		stop: func(ctx context.Context, dir string, _ forestall.ResourceID, _ string) error {
+			return mysql.Stop(ctx, dir)
 		},
 	},
 	{

@@ -48,7 +48,12 @@ func rejected(err error) bool {
 
 // Probe implements the mysql probe type. The options set the account and the query,
 // which defaults to SELECT 1. A rejected login is inconclusive.
-func Probe(ctx context.Context, t probes.Target) probes.Result { return probes.Run(ctx, t, work) }
+func Probe(ctx context.Context, t probes.Target) probes.Result {
+	if t.Spec.Name == forestall.DefaultProbeName && t.Group.MySQL != nil {
+		return probes.Run(ctx, t, probeManaged)
+	}
+	return probes.Run(ctx, t, work)
+}
 
 func work(ctx context.Context, t probes.Target) (a probes.Answer, err error) {
 	password, err := probes.Secret(t, "password_file")
@@ -69,16 +74,21 @@ func work(ctx context.Context, t probes.Target) (a probes.Answer, err error) {
 		return a, probes.Unclear(err)
 	}
 	value, err := runQuery(ctx, connector, cmp.Or(t.Spec.Options["query"], "SELECT 1"))
+	a.Reason, a.Value = "query returned: "+probes.Line(value), probes.Values(map[string]string{"result": value})
+	return a, classify(err)
+}
+
+// classify marks the errors that are no proof of a failure.
+func classify(err error) error {
 	switch e, responded := errors.AsType[*mysql.MySQLError](err); {
 	case rejected(err):
-		return a, probes.Unclear(err)
+		return probes.Unclear(err)
 	case responded && busy[e.Number]:
-		return a, probes.Busy(err)
+		return probes.Busy(err)
 	case errors.Is(err, mysql.ErrInvalidConn), errors.Is(err, driver.ErrBadConn): // the connection was closed
-		return a, probes.Failed(forestall.ProbeNoResponse, err)
+		return probes.Failed(forestall.ProbeNoResponse, err)
 	}
-	a.Reason, a.Value = "query returned: "+probes.Line(value), probes.Values(map[string]string{"result": value})
-	return a, err
+	return err
 }
 
 // runQuery connects and runs query. It uses the driver directly, because the pool of

@@ -24,6 +24,9 @@ import (
 // account for TCP.
 const User = "forestall"
 
+// TestWrite is the statement of a test commit, which must not be logged. Its argument names the writer.
+const TestWrite = "INSERT INTO forestall.probe VALUES (?, 1) ON DUPLICATE KEY UPDATE n = n + 1"
+
 // Error numbers of both products.
 const (
 	TooManyConnections = 1040
@@ -73,6 +76,7 @@ type Conn struct{ conn connection }
 type connection interface {
 	driver.Conn
 	driver.QueryerContext
+	driver.SessionResetter
 	driver.Validator
 }
 
@@ -107,6 +111,9 @@ func (c *Conn) Close() { _ = c.conn.Close() }
 
 // Closed reports whether the connection has failed or was closed.
 func (c *Conn) Closed() bool { return !c.conn.IsValid() }
+
+// Usable is like !Closed, but also detects that the server has closed an idle connection.
+func (c *Conn) Usable(ctx context.Context) bool { return c.conn.ResetSession(ctx) == nil }
 
 // Row is one row of a result, by lowercase column name. NULL is the empty string.
 type Row map[string]string

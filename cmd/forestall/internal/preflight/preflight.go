@@ -22,7 +22,7 @@ import (
 
 // Command returns the "forestall preflight" command.
 func Command(env *cli.Env) *cobra.Command {
-	return cli.Parent("preflight", "Check a running server before adopting it", "  forestall preflight postgres", postgresCommand(env), redisCommand(env))
+	return cli.Parent("preflight", "Check a running server before adopting it", "  forestall preflight postgres", postgresCommand(env), mysqlCommand(env), redisCommand(env))
 }
 
 // report is the output of preflight postgres.

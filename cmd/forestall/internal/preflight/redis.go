@@ -36,7 +36,7 @@ func redisCommand(env *cli.Env) *cobra.Command {
 	f.StringVar(&node, "node", "", "this host's node ID (default: the node in redis.adopt)")
 	f.StringVar(&host, "host", "127.0.0.1", "address of this host at which to reach the server")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
-		spec, err := adoptingRedisGroup(env, file)
+		spec, err := adoptingGroup(env, file, "redis")
 		if err != nil {
 			return err
 		}
@@ -65,8 +65,8 @@ func (r redisReport) draw(w io.Writer) {
 	}
 }
 
-// adoptingRedisGroup returns the only group in file that has redis.adopt.
-func adoptingRedisGroup(env *cli.Env, file string) (spec forestall.GroupSpec, err error) {
+// adoptingGroup returns the only group in file that adopts a server of the driver.
+func adoptingGroup(env *cli.Env, file, driver string) (spec forestall.GroupSpec, err error) {
 	if file == "" {
 		return spec, cli.Usagef("give the group spec with -f")
 	}
@@ -76,13 +76,13 @@ func adoptingRedisGroup(env *cli.Env, file string) (spec forestall.GroupSpec, er
 	}
 	found := 0
 	for _, doc := range docs {
-		if g := doc.Group; g != nil && g.Redis != nil && g.Redis.Adopt != nil {
+		if g := doc.Group; g != nil && g.Driver == driver && g.Capabilities().Adopt != nil {
 			spec = g.WithDefaults()
 			found++
 		}
 	}
 	if found != 1 {
-		return spec, cli.Usagef("%s must have exactly one group with redis.adopt, but has %d", file, found)
+		return spec, cli.Usagef("%s must have exactly one group with %s.adopt, but has %d", file, driver, found)
 	}
 	return spec, spec.Validate()
 }

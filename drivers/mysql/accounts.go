@@ -1,0 +1,171 @@
+package mysql
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/base64"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/db/mysqllogin"
+	"github.com/forestall/forestall/internal/file/durable"
+)
+
+// The driver creates its accounts on each server, without the binary log.
+const (
+	// replicaAccount is for standbys that do not acknowledge commits.
+	replicaAccount = "forestall_replica"
+	// memberPrefix starts the accounts of the synchronous standby set. A standby acknowledges commits only
+	// through its own, so the primary removes a member by dropping that account.
+	memberPrefix = "forestall_sync_"
+)
+
+// memberAccount returns the account of a member. It is valid for one timeline, so a standby cannot
+// acknowledge a commit before it knows the timeline on which to report it.
+func memberAccount(id forestall.ResourceID, h history) string {
+	sum := sha256.Sum256(fmt.Appendf(nil, "%s %d %d", id, h.Timeline, h.Since))
+	return fmt.Sprintf("%s%x", memberPrefix, sum[:8])
+}
+
+// replicationPassword derives the password that a standby stores in plain text. It fits MySQL's limit of 32
+// characters and the usual password policies.
+func replicationPassword(password string) string {
+	sum := sha256.Sum256([]byte("forestall replication\x00" + password))
+	return "Aa1-" + base64.RawURLEncoding.EncodeToString(sum[:21])
+}
+
+// AccountSQL returns the statements that create the agent's account.
+func AccountSQL(password string) string {
+	return "CREATE USER IF NOT EXISTS forestall@localhost IDENTIFIED BY " + literal(password) + " PASSWORD EXPIRE NEVER;\n" +
+		"GRANT ALL ON *.* TO forestall@localhost WITH GRANT OPTION;\n"
+}
+
+func literal(text string) string {
+	return "'" + strings.NewReplacer(`\`, `\\`, `'`, `''`).Replace(text) + "'"
+}
+
+// schema creates Forestall's tables. Only the rows of forestall.writer are replicated.
+var schema = []string{
+	"CREATE DATABASE IF NOT EXISTS forestall CHARACTER SET utf8mb4 COLLATE utf8mb4_bin",
+	`CREATE TABLE IF NOT EXISTS forestall.writer (id INT PRIMARY KEY, lineage VARCHAR(32) NOT NULL, epoch BIGINT UNSIGNED NOT NULL, resource VARCHAR(190) NOT NULL,
+		timeline INT UNSIGNED NOT NULL, since BIGINT UNSIGNED NOT NULL, oldest_timeline INT UNSIGNED NOT NULL) ENGINE = InnoDB`,
+	"CREATE TABLE IF NOT EXISTS forestall.shared (id INT PRIMARY KEY, state LONGTEXT NOT NULL) ENGINE = InnoDB",
+	"CREATE TABLE IF NOT EXISTS forestall.standby (resource VARCHAR(190) PRIMARY KEY, address TEXT NOT NULL, binlog TEXT NOT NULL) ENGINE = InnoDB",
+	"CREATE TABLE IF NOT EXISTS forestall.probe (vantage VARCHAR(190) PRIMARY KEY, n BIGINT NOT NULL) ENGINE = InnoDB",
+}
+
+// createSchema prepares the group's first server. It resets the epoch of an earlier adoption.
+func (s *server) createSchema(ctx context.Context) error {
+	for _, statement := range schema {
+		if err := s.logged(ctx, statement); err != nil {
+			return fmt.Errorf("create the schema forestall: %w", err)
+		}
+	}
+	if err := s.logged(ctx, "INSERT INTO forestall.writer VALUES (1, ?, 0, '', 1, 0, 0) ON DUPLICATE KEY UPDATE epoch = 0, resource = ''", rand.Text()); err != nil {
+		return err
+	}
+	st, err := s.status(ctx)
+	return cmp.Or(err, s.change(func(r *record) { r.History = historyIn(st.writer) }))
+}
+
+func (s *server) createAccount(ctx context.Context, name, password string, grants ...string) error {
+	if err := s.exec(ctx, "CREATE USER IF NOT EXISTS ?@'%' IDENTIFIED BY ? PASSWORD EXPIRE NEVER", name, password); err != nil {
+		return err
+	}
+	for _, grant := range grants {
+		if err := s.exec(ctx, "GRANT "+grant+" TO ?@'%'", name); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *server) createReplicationAccount(ctx context.Context, name string) error {
+	return s.createAccount(ctx, name, replicationPassword(s.storedPassword()), "REPLICATION SLAVE ON *.*")
+}
+
+// createAccounts creates the accounts for other nodes. The one for monitoring cannot read the tables of applications.
+func (s *server) createAccounts(ctx context.Context) error {
+	if err := s.exec(ctx, "DROP USER IF EXISTS forestall@'%', ?@'%'", replicaAccount); err != nil {
+		return err
+	}
+	err := s.createAccount(ctx, mysqllogin.User, s.storedPassword(),
+		"PROCESS, REFERENCES, REPLICATION CLIENT, "+s.dialect("SESSION_VARIABLES_ADMIN, BACKUP_ADMIN", "REPLICA MONITOR, BINLOG ADMIN")+" ON *.*",
+		"SELECT ON forestall.*", "INSERT, UPDATE ON forestall.probe", "INSERT, UPDATE, DELETE ON forestall.standby")
+	return cmp.Or(err, s.createReplicationAccount(ctx, replicaAccount))
+}
+
+// storePassword keeps a copy of the password, so that the driver can log in when the file has changed or is missing.
+func (s *server) storePassword(context.Context) error {
+	password, err := mysqllogin.Password(s.spec.PasswordFile)
+	if err != nil {
+		return err
+	}
+	return durable.WriteFile(s.passwordPath(), []byte(password+"\n"), 0o600)
+}
+
+// rotatePassword applies a changed mysql.password_file to this server's accounts.
+func (s *server) rotatePassword(ctx context.Context) error {
+	password, err := mysqllogin.Password(s.spec.PasswordFile)
+	if err != nil || password == s.storedPassword() {
+		return err
+	}
+	return s.asAdministrator(ctx, func(ctx context.Context) error {
+		accounts, err := s.memberAccounts(ctx)
+		statement, args := "ALTER USER forestall@localhost IDENTIFIED BY ?, forestall@'%' IDENTIFIED BY ?", []any{password, password}
+		for _, name := range append(accounts, replicaAccount) {
+			statement, args = statement+", ?@'%' IDENTIFIED BY ?", append(args, name, replicationPassword(password))
+		}
+		return cmp.Or(err, s.exec(ctx, statement, args...))
+	}, s.storePassword)
+}
+
+func (s *server) memberAccounts(ctx context.Context) ([]string, error) {
+	return s.texts(ctx, "SELECT user FROM mysql.user WHERE host = '%' AND LEFT(user, ?) = ?", len(memberPrefix), memberPrefix)
+}
+
+// MariaDB has no super_read_only, and GRANT ALL includes the privilege to bypass read_only. The driver
+// revokes that privilege while a server is read-only, except from local accounts.
+
+// granteeQuery lists MariaDB's remote accounts and its roles, quoted.
+const granteeQuery = `SELECT CONCAT(QUOTE(user), IF(host = '', '', CONCAT('@', QUOTE(host)))) FROM mysql.global_priv WHERE host <> 'localhost'`
+
+// bypassQuery lists those with READ_ONLY ADMIN.
+const bypassQuery = granteeQuery + ` AND CAST(JSON_VALUE(priv, '$.access') AS UNSIGNED) & 1 << 33 ORDER BY 1`
+
+// revokeBypass also ends tx_read_only, which stands in until then. It cannot stay on, because it keeps the
+// server from pruning mysql.gtid_slave_pos.
+func (s *server) revokeBypass(ctx context.Context) error {
+	if !s.r.MariaDB {
+		return nil
+	}
+	grantees, err := s.texts(ctx, bypassQuery)
+	if len(grantees) > 0 {
+		all := slices.Compact(slices.Sorted(slices.Values(slices.Concat(grantees, s.r.Shared.Privileged))))
+		if err = s.change(func(r *record) { r.Shared.Privileged = all }); err == nil {
+			err = s.exec(ctx, "REVOKE READ_ONLY ADMIN ON *.* FROM "+strings.Join(grantees, ", "))
+		}
+	}
+	if err != nil {
+		return err
+	}
+	if on, err := s.texts(ctx, "SELECT 1 FROM DUAL WHERE @@global.tx_read_only"); len(on) == 0 {
+		return err
+	}
+	return inOrder(ctx, s.sql("SET GLOBAL tx_read_only = OFF"), s.disconnectClients) // their sessions would stay read-only
+}
+
+func (s *server) restoreBypass(ctx context.Context) error {
+	if len(s.r.Shared.Privileged) == 0 {
+		return nil
+	}
+	grantees, err := s.texts(ctx, granteeQuery)
+	if grantees = slices.DeleteFunc(grantees, func(g string) bool { return !slices.Contains(s.r.Shared.Privileged, g) }); len(grantees) == 0 {
+		return err
+	}
+	return s.exec(ctx, "GRANT READ_ONLY ADMIN ON *.* TO "+strings.Join(grantees, ", "))
+}

@@ -1,0 +1,277 @@
+package mysql
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/drivers/internal/prereq"
+	"github.com/forestall/forestall/internal/db/binlog"
+)
+
+// copy replaces the resource's data with a copy of the source's. A standby that still acknowledges commits
+// keeps running until the copy is complete.
+func (s *server) copy(ctx context.Context, replaces bool) error {
+	src, err := s.querySource(ctx, s.ref.Source)
+	if err = cmp.Or(err, s.storePassword(ctx)); err != nil {
+		return err
+	}
+	if err := s.change(func(r *record) { r.Shared = src.Config }); err != nil {
+		return err
+	}
+	s.register(ctx, src, "")
+	retire := sync.OnceValues(func() (bool, error) { return s.retireData(ctx, replaces) })
+	if st, _ := s.status(ctx); st.source() != s.ref.Source || !s.r.Link.acknowledges() {
+		keep, err := retire()
+		if err == nil && !keep && s.r.Adopted == nil && !s.hasRoomForCopy(s.dir.String()) {
+			err = s.clearData(ctx)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	staging := s.staging()
+	defer os.RemoveAll(staging)
+	if err := s.fetch(ctx, src, staging); err != nil {
+		return err
+	}
+	keep, err := retire()
+	if err != nil {
+		return err
+	}
+	if err := s.install(ctx, staging, keep); err != nil {
+		return err
+	}
+	if err := inOrder(ctx, s.layOut, s.start, s.resetCopy(src.applied)); err != nil {
+		return err
+	}
+	return s.follow(false)(ctx)
+}
+
+func (s *server) staging() string {
+	if ad := s.r.Adopted; ad != nil && ad.Replaceable {
+		return ad.Data + ".forestall-copy"
+	}
+	return s.dir.At("copy")
+}
+
+// retireData stops the server and saves the transactions that only it has. keep is true if the data may have
+// other changes that the source lacks.
+func (s *server) retireData(ctx context.Context, exists bool) (keep bool, _ error) {
+	if !exists {
+		return false, s.kill(ctx)
+	}
+	st, unknown := s.status(ctx)
+	if err := s.kill(ctx); err != nil {
+		return false, err
+	}
+	src, err := s.querySource(ctx, s.ref.Source)
+	if err == nil {
+		err = s.raiseFloor(src.status, src.upstream)
+	}
+	if err != nil {
+		return false, err
+	}
+	saved, err := s.saveTransactions(ctx, s.paths().Binlog, src.applied, unknown == nil && len(st.errant) == 0)
+	if err == nil {
+		_, err = s.saveTransactions(ctx, s.paths().RelayLog, src.applied.Union(saved), false)
+	}
+	unsaved := st.applied.Latest().Union(st.errant).Minus(src.applied).Minus(saved)
+	return unknown != nil || len(unsaved) > 0 || st.replica["last_sql_error"] != "", err
+}
+
+// hasRoomForCopy reports whether the file system of dir can hold the resource's data once more.
+func (s *server) hasRoomForCopy(dir string) bool {
+	var size int64
+	at := s.paths()
+	_ = filepath.WalkDir(at.Data, func(path string, e fs.DirEntry, err error) error { // unreadable files do not count
+		if err == nil && !strings.HasPrefix(path, at.Binlog+".") && !strings.HasPrefix(path, at.RelayLog+".") {
+			if info, err := e.Info(); err == nil {
+				size += info.Size()
+			}
+		}
+		return nil
+	})
+	var space unix.Statfs_t
+	return unix.Statfs(dir, &space) != nil || float64(space.Bavail)*float64(space.Bsize) > 1.1*float64(size)
+}
+
+func errNoRoom(dir string) error {
+	return fmt.Errorf("%s has no room for another copy of the data; free some space", dir)
+}
+
+// fetch creates a data directory below staging. It prefers a standby as the donor.
+func (s *server) fetch(ctx context.Context, src source, staging string) (err error) {
+	for _, donor := range slices.Compact([]string{cmp.Or(s.ref.From, s.ref.Source), s.ref.Source}) {
+		if err != nil {
+			s.warn("copying from the primary instead of a standby: %v", err)
+		}
+		if err := cmp.Or(killAll(ctx, toolsOf(s.dir)), os.RemoveAll(staging), s.makeDir(staging, 0o700)); err != nil {
+			return err
+		}
+		if !s.hasRoomForCopy(staging) {
+			return errNoRoom(filepath.Dir(staging))
+		}
+		if s.r.MariaDB {
+			err = s.receiveBackup(ctx, donor, src.upstream, filepath.Join(staging, "data"))
+		} else {
+			err = s.clone(ctx, donor, filepath.Join(staging, "data"))
+		}
+		if err = prereq.Field("copy from "+donor, err); err == nil || ctx.Err() != nil {
+			break
+		}
+	}
+	return err
+}
+
+// install makes the copy in staging the data directory of the stopped server.
+func (s *server) install(ctx context.Context, staging string, keep bool) error {
+	ad := s.r.Adopted
+	if err := s.change(func(r *record) {
+		r.OwnData, r.Usable, r.Writer, r.Fenced, r.Own, r.Link = true, false, false, false, nil, link{Source: s.ref.Source}
+		if ad != nil && !ad.Replaceable {
+			r.Adopted = nil
+		}
+	}); err != nil {
+		return err
+	}
+	vacate := s.clearData
+	switch kept := s.dir.At(discardedDir, "data"); {
+	case s.r.Adopted != nil:
+		vacate = func(context.Context) error { return s.vacateAdopted(keep) }
+	case ad != nil:
+		s.warn("%s cannot be replaced and is no longer used; the new copy is in %s", ad.Data, s.dir.Data())
+	case keep:
+		if err := cmp.Or(os.MkdirAll(filepath.Dir(kept), 0o700), os.RemoveAll(kept), os.Rename(s.dir.Data(), kept)); err != nil {
+			return err
+		}
+		s.warn("the former data may have changes that the primary lacks, and is kept in %s", kept)
+	}
+	if err := vacate(ctx); err != nil {
+		return err
+	}
+	data := s.paths().Data
+	if err := os.Rename(filepath.Join(staging, "data"), data); err != nil {
+		return err
+	}
+	dir, err := os.Open(data)
+	if err != nil {
+		return err
+	}
+	return errors.Join(unix.Syncfs(int(dir.Fd())), dir.Close())
+}
+
+// resetCopy returns a step that gives a new copy its own replication state. known holds the donor's GTIDs.
+func (s *server) resetCopy(known binlog.Set) func(context.Context) error {
+	return func(ctx context.Context) error {
+		if err := s.asAdministrator(ctx, s.sql("RESET REPLICA ALL"), s.installRequiredPlugins); err != nil {
+			return err
+		}
+		if s.r.MariaDB && !s.temporary {
+			position, err := s.backupPosition()
+			if err != nil {
+				return err
+			}
+			if err := s.exec(ctx, "SET GLOBAL gtid_binlog_state = ?, GLOBAL gtid_slave_pos = ?", known.Until(position).String(), position.String()); err != nil {
+				return err
+			}
+		}
+		return s.change(func(r *record) { r.Usable = true })
+	}
+}
+
+// A standby announces a copy with a sleeping statement on the donor. That works on a read-only server,
+// and ends with the standby's session.
+const requestPrefix = "DO SLEEP(1e6), 'forestall copy to "
+
+// requestCopy calls f while the request is visible. address is where the standby receives a MariaDB backup.
+func (s *server) requestCopy(ctx context.Context, donor, address string, f func() error) error {
+	var c *session
+	if err := within(ctx, remoteTimeout, func(ctx context.Context) (err error) {
+		c, err = s.login(ctx, donor)
+		return err
+	}); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() {
+		defer c.Close()
+		_ = c.Exec(ctx, requestPrefix+literal(address)[1:])
+	}()
+	return f()
+}
+
+// serveCopies starts the backups that standbys have requested, and reports whether there is any request.
+func (s *server) serveCopies(ctx context.Context, p *process) (bool, error) {
+	requests, err := s.query(ctx, "SELECT id, info FROM information_schema.processlist WHERE user = 'forestall' AND LEFT(info, ?) = ?", len(requestPrefix), requestPrefix)
+	for _, row := range requests {
+		if _, served := p.servedRequests.LoadOrStore(row["id"], true); !served && s.r.MariaDB {
+			go func(s server) { // ends with the connection, or with the server
+				address := strings.TrimSuffix(strings.TrimPrefix(row["info"], requestPrefix), "'")
+				if err := s.sendBackup(context.WithoutCancel(ctx), address); err != nil {
+					s.cfg.Log.Warn("cannot send a copy to a standby", "resource", s.ref.Resource, "node", address, "err", err)
+				}
+			}(*s)
+		}
+	}
+	return len(requests) > 0, err
+}
+
+// reporting calls f, and reports the result of progress every second meanwhile.
+func (s *server) reporting(progress func() (int, string), f func() error) error {
+	done := make(chan error, 1)
+	go func() { done <- f() }()
+	for {
+		select {
+		case err := <-done:
+			return err
+		case <-time.After(time.Second):
+			s.ref.Report(progress())
+		}
+	}
+}
+
+// clone copies a MySQL server. CLONE needs a running recipient, so a temporary one writes the copy.
+func (s *server) clone(ctx context.Context, donor, target string) error {
+	host, port, err := net.SplitHostPort(donor)
+	if err != nil {
+		return err
+	}
+	return s.requestCopy(ctx, donor, "", func() error {
+		return s.withTemporary(ctx, func(t *server) error {
+			if err := inOrder(ctx, t.initialize, t.inheritVariables); err != nil {
+				return err
+			}
+			if err := t.ensure(ctx, adminWrites, setting{"clone_valid_donor_list", donor}); err != nil {
+				return err
+			}
+			number, _ := strconv.Atoi(port)
+			return t.runClone(ctx, "CLONE INSTANCE FROM forestall@?:? IDENTIFIED BY ? DATA DIRECTORY = ?", host, number, s.storedPassword(), target)
+		})
+	})
+}
+
+func (s *server) runClone(ctx context.Context, statement string, args ...any) error {
+	if err := s.setGlobal(ctx, "clone_max_data_bandwidth", strconv.FormatInt(int64(s.spec.CopyRate)>>20, 10)); err != nil {
+		return err
+	}
+	return s.reporting(func() (int, string) {
+		rows, _ := s.query(ctx, "SELECT SUM(data) AS done, SUM(estimate) AS total FROM performance_schema.clone_progress")
+		row := append(rows, nil)[0]
+		return int(85 * row.Int("done") / max(1, row.Int("total"))), fmt.Sprintf("copied %s of %s", forestall.Bytes(row.Int("done")), forestall.Bytes(row.Int("total")))
+	}, func() error { return s.exec(ctx, statement, args...) })
+}

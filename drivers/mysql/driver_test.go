@@ -1,0 +1,169 @@
+package mysql
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/conformance"
+	"github.com/forestall/forestall/drivers/owned"
+	"github.com/forestall/forestall/internal/db/binlog"
+	"github.com/forestall/forestall/internal/host/procset"
+	"github.com/forestall/forestall/probes"
+	probe "github.com/forestall/forestall/probes/mysql"
+)
+
+func TestConformance(t *testing.T) {
+	l := newLab(t)
+	missing := l.Spec
+	missing.MySQL = &forestall.MySQLSpec{Server: "/bin/true", PasswordFile: "/nonexistent"}
+	s := l.Subject(newDriver, func(tb testing.TB, ref drivers.Ref) {
+		conformance.Crash(tb, func() ([]procset.Proc, error) { return members(owned.PlaceOf(ref.Dir)) })
+	}, func(tb testing.TB, ref drivers.Ref) int {
+		return conformance.Firsts(tb, func(q procset.Proc) bool { return servesFrom(q, filepath.Join(ref.Dir, "data")) })
+	}, map[string]forestall.GroupSpec{"no section": {}, "a wrong program": missing})
+	s.Owns, s.Stop = Owns, Stop
+	conformance.Run(t, s)
+}
+
+func TestSuccessorKeepsSettingsPluginsAndEvents(t *testing.T) {
+	a, b := newLab(t).pair()
+	a.sql("SET GLOBAL event_scheduler = ON, GLOBAL time_zone = '+02:00', GLOBAL sql_mode = 'ANSI_QUOTES', GLOBAL long_query_time = 1.5",
+		pick("SET PERSIST", "SET GLOBAL")+" max_connections = 77",
+		pick("INSTALL PLUGIN mysql_no_login SONAME 'mysql_no_login.so'", "INSTALL SONAME 'auth_ed25519'"),
+		"SET sql_mode = 'PIPES_AS_CONCAT'", "CREATE TABLE app.ticks (server BIGINT PRIMARY KEY)",
+		"CREATE DEFINER = app EVENT app.`it's on` ON SCHEDULE EVERY 1 SECOND DO INSERT IGNORE INTO app.ticks VALUES (@@server_id)",
+		"CREATE EVENT app.off ON SCHEDULE EVERY 1 SECOND DISABLE DO DELETE FROM app.ticks")
+	before := map[string]string{}
+	for _, query := range []string{
+		"SELECT CONCAT_WS(' ', @@global.time_zone, @@global.sql_mode, @@max_connections, @@global.long_query_time, @@event_scheduler)",
+		"SELECT CONCAT_WS(' ', event_name, definer, status, sql_mode, time_zone) FROM information_schema.events ORDER BY 1",
+		"SELECT plugin_name FROM information_schema.plugins ORDER BY 1", "SHOW GRANTS FOR app",
+	} {
+		before[query] = a.sql(query)
+	}
+	for range 2 {
+		a.switchOver(b)
+		a.join(b)
+		for query, want := range before {
+			b.expect(query, want)
+		}
+		b.expect("SELECT COUNT(*) FROM app.ticks WHERE server = @@server_id", "1")
+		a.expect("SELECT @@event_scheduler", "OFF")
+		a, b = b, a
+	}
+	b.do((*Driver).Drill)
+	b.until("is ready and equal", func(o forestall.Observed) bool { return o.Ready && o.Data.Mismatch == "" })
+}
+
+func TestReloadAppliesSettingsAndPassword(t *testing.T) {
+	l := newLab(t)
+	a, b := l.pair()
+	a.configure(func(m *forestall.MySQLSpec) {
+		m.Settings["Max-Allowed-Packet"], m.Settings["back_log"], m.Settings["init_connect"] = "8M", "99", `SET @x = "#\'"`
+	})
+	if pending, err := a.reload(); err != nil || len(pending) != 1 || pending[0].Field != "mysql.settings.back_log" {
+		t.Errorf("pending %v, %v", pending, err)
+	}
+	a.expect("SELECT @@global.max_allowed_packet", "8388608")
+	for _, bad := range []string{"no_such_option", "plugin_di"} {
+		a.configure(func(m *forestall.MySQLSpec) { delete(m.Settings, "no_such_option"); m.Settings[bad] = "1" })
+		_, err := a.reload()
+		contains(t, err, bad)
+	}
+	a.crash()
+	a.do((*Driver).Restart)
+	a.expect("SELECT CONCAT(@@back_log, @@init_connect)", `99SET @x = "#\'"`)
+
+	l.Secret(t, "password", "\ufeffsecond\r")
+	a.probes(probes.Pass, "committed")
+	b.probes(probes.Pass, "replicating")
+	b.crash()
+	b.do((*Driver).Restart)
+	a.acknowledges(a.write(1, 1), 1)
+
+	lock, _ := a.session("FLUSH TABLES WITH READ LOCK")
+	a.probes(probes.Pass, "a lock blocks writes")
+	lock.Close()
+	a.crash()
+	a.probes(probes.Fail, "refused")
+	b.probes(probes.Inconclusive, "not replicating")
+	conformance.Warns(t, l.Driver, l.Ref("b", 9), "password_file", func(t *testing.T) {
+		b.mu.Lock()
+		t.Cleanup(b.mu.Unlock)
+		conformance.Missing(l.Spec.MySQL.PasswordFile)(t)
+	})
+}
+
+func (n *node) probes(verdict probes.Verdict, reason string) {
+	n.t.Helper()
+	n.eventually(func() string {
+		got := probe.Probe(n.t.Context(), probes.Target{Address: n.address, Group: n.Spec, Spec: n.Spec.EffectiveProbes()[0]})
+		return unless(got.Verdict == verdict && strings.Contains(got.Reason, reason), "probe: %+v", got)
+	})
+}
+
+func TestInvalidSettingCreatesNothing(t *testing.T) {
+	a := newLab(t).node("a")
+	a.configure(func(m *forestall.MySQLSpec) { m.Settings["max_conections"] = "5" })
+	_, err := a.try((*Driver).Provision)
+	if contains(t, err, "max_conections"); exists(filepath.Join(a.ref.Dir, "data")) {
+		t.Error("a data directory was created")
+	}
+}
+
+func TestNeededLogsAreRetainedUpToLimit(t *testing.T) {
+	l := newLab(t)
+	l.Spec.MySQL.BinlogDir, l.Spec.MySQL.MaxRetainedBinlog = filepath.Join(l.Dir, "logs"), 1<<20
+	must(t, os.Mkdir(l.Spec.MySQL.BinlogDir, 0o755))
+	a, b := l.primary(), l.node("b")
+	b.join(a)
+	for _, size := range []int{1, 2 << 20} {
+		b.crash()
+		a.sql(fmt.Sprintf("INSERT INTO app.t VALUES (%d, REPEAT('x', %[1]d))", size), "FLUSH BINARY LOGS", "FLUSH ENGINE LOGS")
+		files, err := binlog.Files(filepath.Join(l.Spec.MySQL.BinlogDir, "a", "binlog"))
+		must(t, err)
+		for _, f := range files {
+			must(t, os.Chtimes(f.Path, time.Time{}, time.Now().AddDate(0, -1, 0)))
+		}
+		_, err = a.reload()
+		must(t, err)
+		a.eventually(func() string {
+			a.sql("FLUSH BINARY LOGS")
+			return unless(size == 1 || !exists(files[len(files)-2].Path), "the log has not expired")
+		})
+		if message := b.join(a); strings.Contains(message, "new copy") != (size > 1) {
+			t.Errorf("after %d bytes: %s", size, message)
+		}
+		b.expect(allRows, a.sql(allRows))
+	}
+	b.do((*Driver).Deprovision)
+	if exists(b.ref.Dir) || exists(filepath.Join(l.Spec.MySQL.BinlogDir, "b")) || a.sql("SELECT resource FROM forestall.standby") != "" {
+		t.Error("the removed standby has left something behind")
+	}
+}
+
+func TestDelayedStandbyKeepsItsDelayAcrossFailover(t *testing.T) {
+	l := newLab(t)
+	a, b := l.pair()
+	c := l.node("c")
+	c.configure(func(m *forestall.MySQLSpec) { m.Settings["source_delay"] = "3600" })
+	c.join(a)
+	a.acknowledges(a.write(1, 3), 3)
+	b.sql("STOP REPLICA IO_THREAD")
+	a.blockedWrites(1)
+	a.crash()
+	at := b.promote().Position
+	contains(t, c.join(b), "saved in")
+	c.until("has received the new timeline", func(o forestall.Observed) bool { return o.Ready && o.Data.Received == at })
+	c.expect(allRows, "")
+	c.configure(func(m *forestall.MySQLSpec) { delete(m.Settings, "source_delay") })
+	c.expect(allRows, b.sql(allRows))
+	c.do((*Driver).Provision, with(b), func(r *drivers.Ref) { r.Tier = forestall.Warm })
+	c.do((*Driver).Drill)
+}

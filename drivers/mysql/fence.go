@@ -1,0 +1,171 @@
+package mysql
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/internal/prereq"
+	"github.com/forestall/forestall/drivers/owned"
+	"github.com/forestall/forestall/internal/db/binlog"
+)
+
+// Fence implements drivers.Driver. A graceful fence of a primary first blocks writes, and returns the final
+// position. If a switchover cannot do that, Fence fails and leaves the primary writable.
+func (d *Driver) Fence(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
+	return d.task(ctx, "fence", ref, func(s *server, ctx context.Context) (res drivers.Result, err error) {
+		began := time.Now()
+		if err := s.stop(ctx); err != nil {
+			return res, err
+		}
+		if res.Empty = true; s.r.Fenced {
+			res.Position = s.finalPosition()
+		}
+		res.Message = fmt.Sprintf("all processes exited after %v, final position %s", time.Since(began).Round(time.Millisecond), res.Position)
+		return res, nil
+	})
+}
+
+func (s *server) stop(ctx context.Context) (err error) {
+	final := s.r.Final
+	switch {
+	case s.ref.How == forestall.FenceImmediate, s.r.Writer && !s.isPrimary():
+		err = s.kill(ctx)
+	case !s.isPrimary():
+		err = s.shutDown(ctx)
+	case s.ref.Source != "" && !s.ref.Restarting:
+		final, err = s.stopForSwitchover(ctx)
+	default:
+		final, err = s.shutDownPrimary(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	return s.change(func(r *record) { r.Final, r.Fenced, r.Writer = final, r.Fenced || r.Writer, false })
+}
+
+// shutDown stops the server cleanly, or kills it after mysql.stop_grace. No commit may be waiting,
+// because a shutdown acknowledges it.
+func (s *server) shutDown(ctx context.Context) error {
+	if p := s.running(); p != nil && p.Signal(unix.SIGTERM) == nil && p.Signal(unix.SIGCONT) == nil {
+		_ = within(ctx, owned.Grace(ctx, s.spec.StopGrace.D()), p.Ended)
+	}
+	return s.kill(ctx)
+}
+
+// withoutWrites calls f with the primary's transactions while no commit is in progress or possible. If f
+// fails, the server accepts writes again.
+func (s *server) withoutWrites(ctx context.Context, f func(lock *session, final binlog.Set) error) (final binlog.Set, _ error) {
+	err := s.local(ctx, func(c *session) error {
+		defer c.Close()
+		if err := within(ctx, stopWithin, func(ctx context.Context) error {
+			return c.Exec(ctx, s.dialect("SET GLOBAL super_read_only = ON", "FLUSH NO_WRITE_TO_BINLOG TABLES WITH READ LOCK"))
+		}); err != nil {
+			return fmt.Errorf("cannot block writes, because a statement, a table lock or a commit has not finished: %w", err)
+		}
+		st, err := queryStatus(ctx, c)
+		if err == nil && st.server["committing"] != "" { // super_read_only takes no lock if read_only was set
+			err = errors.New("commits are waiting for a standby")
+		}
+		if final = st.applied; err != nil {
+			return err
+		}
+		return f(c, final)
+	})
+	if err != nil {
+		_ = within(context.WithoutCancel(ctx), stopWithin, s.allowWrites) // Activate and Reload repeat it
+		return nil, err
+	}
+	return final, nil
+}
+
+// stopForSwitchover kills the primary once the destination has received all of its transactions.
+func (s *server) stopForSwitchover(ctx context.Context) (final binlog.Set, _ error) {
+	var destination *session
+	if err := within(ctx, remoteTimeout, func(ctx context.Context) (err error) {
+		destination, err = s.login(ctx, s.ref.Source)
+		return err
+	}); err != nil {
+		return nil, err
+	}
+	defer destination.Close()
+	final, err := s.withoutWrites(ctx, func(lock *session, final binlog.Set) error {
+		if err := awaitReceipt(ctx, destination, final); err != nil {
+			return err
+		}
+		if st, err := queryStatus(ctx, lock); err != nil || !final.Contains(st.applied) {
+			return cmp.Or(err, errors.New("a session has ended the write block"))
+		}
+		return s.kill(ctx)
+	})
+	if p := s.running(); err != nil && p != nil && p.disk.Failing() {
+		return s.stopOnFailedDisk(ctx, destination)
+	}
+	return final, err
+}
+
+func awaitReceipt(ctx context.Context, standby *session, final binlog.Set) error {
+	return prereq.Field("wait for the destination to receive the last transactions", within(ctx, 2*remoteTimeout, func(ctx context.Context) error {
+		return poll(ctx, func() (bool, error) {
+			st, err := queryStatus(ctx, standby)
+			return st.received.Contains(final), err
+		})
+	}))
+}
+
+// stopOnFailedDisk kills a primary whose commits wait for disk space, and hold the locks that a write block
+// needs. What it had committed is final if its binary log has not grown since well before.
+func (s *server) stopOnFailedDisk(ctx context.Context, destination *session) (binlog.Set, error) {
+	before, err := s.logEnd()
+	if err = cmp.Or(err, owned.Sleep(ctx, time.Second)); err != nil {
+		return nil, err
+	}
+	committed, err := s.texts(ctx, s.dialect("SELECT @@global.gtid_executed", `SELECT BINLOG_GTID_POS(f.variable_value, p.variable_value)
+		FROM information_schema.global_status f, information_schema.global_status p WHERE f.variable_name = 'BINLOG_SNAPSHOT_FILE' AND p.variable_name = 'BINLOG_SNAPSHOT_POSITION'`))
+	if err != nil {
+		return nil, err
+	}
+	final, err := binlog.Parse(committed...)
+	unchanged := func(context.Context) error {
+		if now, err := s.logEnd(); err != nil || now != before {
+			return cmp.Or(err, errors.New("cannot block writes, and the binary log is still growing"))
+		}
+		return nil
+	}
+	if err = cmp.Or(err, awaitReceipt(ctx, destination, final)); err != nil {
+		return nil, err
+	}
+	return final, inOrder(ctx, unchanged, s.kill, unchanged)
+}
+
+// shutDownPrimary stops the primary cleanly if no commit can be waiting, and otherwise kills it.
+func (s *server) shutDownPrimary(ctx context.Context) (binlog.Set, error) {
+	final, err := s.withoutWrites(ctx, func(lock *session, _ binlog.Set) error {
+		if s.r.MariaDB { // the shutdown releases the lock before it has ended all sessions
+			if err := lock.Exec(ctx, "SET GLOBAL read_only = ON, GLOBAL tx_read_only = ON"); err != nil {
+				return err
+			}
+			if err := s.disconnectClients(ctx); err != nil {
+				return err
+			}
+		}
+		_ = within(ctx, time.Second, func(soon context.Context) error { // a slow standby catches up after the restart
+			return poll(soon, func() (bool, error) {
+				sending, err := s.texts(soon, "SELECT id FROM information_schema.processlist WHERE command LIKE 'Binlog Dump%' AND state NOT LIKE '%has sent all%'")
+				return len(sending) == 0, err
+			})
+		})
+		return s.shutDown(ctx)
+	})
+	if err != nil {
+		s.warn("killed the server instead of shutting it down: %v", err)
+		return nil, s.kill(ctx)
+	}
+	return final, nil
+}

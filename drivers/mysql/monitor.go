@@ -1,0 +1,198 @@
+package mysql
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/internal/dbserver"
+	"github.com/forestall/forestall/drivers/internal/diskcheck"
+	"github.com/forestall/forestall/internal/db/binlog"
+	"github.com/forestall/forestall/internal/db/mysqllogin"
+	"github.com/forestall/forestall/internal/host/procset"
+)
+
+const monitorTimeout = 900 * time.Millisecond
+
+// Monitor implements drivers.Driver. An unresponsive server is reported as not ready, without a
+// role or position.
+func (d *Driver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Observed, error) {
+	ctx, cancel := context.WithTimeout(ctx, monitorTimeout)
+	defer cancel()
+	s, o, err := d.observe(ref)
+	if err != nil {
+		return o, ref.Wrap("monitor", err)
+	}
+	pids, err := d.watch.PIDs(ref.Resource, lister(s.dir))
+	if err != nil {
+		return o, ref.Wrap("monitor", err)
+	}
+	o.PIDs, o.Running, o.Unreplayed = len(pids), "yes", s.r.Link.Source != "" && !s.r.Warm
+	if len(pids) == 0 {
+		s.observeStopped(&o)
+	} else if p := s.running(); p == nil || !s.r.Usable {
+		o.ReadyWhy = "the server is being provisioned, or is exiting"
+	} else if now, _ := procset.Look(p.PID); now.Stopped() {
+		o.Running, o.ReadyWhy = "unknown", "the server is suspended"
+	} else {
+		s.observeRunning(ctx, p, &o)
+	}
+	return o, nil
+}
+
+func (s *server) observeStopped(o *forestall.Observed) {
+	if o.Running = "no"; !s.r.Warm {
+		o.ReadyWhy = "not running; server log: " + s.logSummary()
+		return
+	}
+	at := s.finalPosition()
+	o.Ready, o.ReadyWhy = true, fmt.Sprintf("warm standby, stopped after catching up to %s", at)
+	o.Data = &forestall.DataState{Role: forestall.RoleStandby, Received: at, Replayed: at}
+}
+
+func (s *server) observeRunning(ctx context.Context, p *process, o *forestall.Observed) {
+	at := s.paths()
+	disk := p.disk.Check(func() error {
+		return diskcheck.Write(p.PID, s.account, slices.Compact([]string{at.Data, filepath.Dir(at.Binlog), filepath.Dir(at.RelayLog)})...)
+	})
+	o.Fault, o.FaultWhy = disk.Fault, disk.Why
+	primary := s.isPrimary()
+	switch st, err := s.recentStatus(ctx, p); {
+	case err != nil:
+		o.ReadyWhy = "the server does not respond: " + err.Error()
+	case primary:
+		o.Version, o.Data, o.Ready = st.server["version"], s.primaryState(st), true
+		if o.ReadyWhy = fmt.Sprintf("writer at %s", st.replayed()); st.server.On("read_only") && st.sync.lacksStandbys() {
+			o.ReadyWhy += ", read-only until a synchronous standby connects"
+		}
+	default:
+		o.Version, o.Data, o.ReadyWhy = st.server["version"], s.standbyState(p, st), s.whyUnready(p, st)
+		if o.Unreplayed, o.Ready = !o.Data.Received.Known(), o.ReadyWhy == ""; o.Ready {
+			o.ReadyWhy = fmt.Sprintf("standby at %s, %s behind", st.replayed(), st.lag())
+		}
+	}
+	if primary {
+		s.observeWrites(ctx, p, o)
+	}
+	if primary && disk.Blocked { // the test commit does not use the binary log, which may be on another disk
+		o.Ready, o.ReadyWhy, o.Commits, o.Progress = false, "a test write to the server's disks has not returned", false, false
+	}
+}
+
+// recentStatus runs at most one query at a time, so that a hung server does not accumulate sessions.
+func (s *server) recentStatus(ctx context.Context, p *process) (status, error) {
+	began := time.Now()
+	for {
+		err := p.query.Run(ctx, func(ctx context.Context) error {
+			st, err := s.status(ctx)
+			if err == nil {
+				p.latest.Store(&st)
+			}
+			return err
+		})
+		if err = cmp.Or(err, ctx.Err()); err != nil {
+			return status{}, err
+		}
+		if st := p.latest.Load(); !st.at.Before(began) {
+			return *st, nil
+		}
+	}
+}
+
+func (s *server) primaryState(st status) *forestall.DataState {
+	data := &forestall.DataState{Role: forestall.RoleWriter, Received: st.replayed(), Replayed: st.replayed(), Synchronous: st.sync.connected}
+	data.Waits, data.Unsynchronous = s.syncInEffect(st.sync)
+	// The server does not report who has acknowledged. That is only certain if it needs every connected member.
+	if len(st.sync.connected) == s.r.Sync.K && st.sync.stalledFor == 0 && data.Waits != nil && data.Waits.K > 0 {
+		data.Flushed = map[forestall.ResourceID]forestall.Position{}
+		for _, id := range st.sync.connected {
+			data.Flushed[id] = data.Received
+		}
+	}
+	if ad := s.r.Adopted; ad != nil && !ad.hasWriteBlock() {
+		data.Unfenceable = "Forestall's options are not at the end of " + ad.lastOptionFile() + ", so a start outside Forestall could create a second primary"
+	}
+	return data
+}
+
+func (s *server) standbyState(p *process, st status) *forestall.DataState {
+	data := &forestall.DataState{Role: forestall.RoleStandby, Replayed: st.replayed(), Source: st.source(), LagBytes: st.lag()}
+	if st.received.Count() >= s.r.Floor {
+		data.Received = st.position(st.received)
+	}
+	if !st.caughtUp() {
+		data.Lag = forestall.Duration(time.Duration(st.replica.Int("seconds_behind_source")) * time.Second)
+	}
+	data.Mismatch = dbserver.JoinWarnings(describeDivergence(p, st), *cmp.Or(p.mismatch.Load(), new(string)))
+	return data
+}
+
+func describeDivergence(p *process, st status) string {
+	if gtids := cmp.Or(st.errant.String(), *cmp.Or(p.diverged.Load(), new(string))); gtids != "" {
+		return "errant transactions that the primary lacks: " + gtids
+	}
+	return ""
+}
+
+// whyUnready explains why a server that is not the primary is not a ready standby, or returns "".
+func (s *server) whyUnready(p *process, st status) string {
+	switch source := s.r.Link.Source; {
+	case st.server.On("closed"):
+		return "the server was started outside Forestall, so its port is closed"
+	case s.r.Writer:
+		return "the server should be the primary, but has not been promoted since it started"
+	case s.r.Fenced:
+		return "fenced former primary that has not rejoined as a standby"
+	case source == "":
+	case describeDivergence(p, st) != "":
+		return describeDivergence(p, st)
+	case !st.applying():
+		return "the applier thread has stopped: " + cmp.Or(st.replica["last_sql_error"], "no error")
+	case st.source() == "":
+		return fmt.Sprintf("not receiving from %s: %s", source, cmp.Or(st.replica["last_io_error"], st.replica["replica_io_state"], "the receiver thread has stopped"))
+	case st.source() != source:
+		return fmt.Sprintf("replicating from %s instead of %s", st.source(), source)
+	case st.received.Count() < s.r.Floor:
+		return fmt.Sprintf("fetching %d transactions again", s.r.Floor-st.received.Count())
+	case st.lag() > s.spec.MaxLag && s.spec.Delay() == 0:
+		return fmt.Sprintf("replication lag of %s exceeds mysql.max_lag (%s)", st.lag(), s.spec.MaxLag)
+	}
+	return ""
+}
+
+// observeWrites adds the primary's signs of life.
+func (s *server) observeWrites(ctx context.Context, p *process, o *forestall.Observed) {
+	if end, err := s.logEnd(); err == nil {
+		o.Progress = p.noteGrowth(end, o.Data)
+	}
+	err := p.commit.Run(ctx, func(ctx context.Context) error { return s.exec(ctx, mysqllogin.TestWrite, "") })
+	switch o.Commits = err == nil; {
+	case o.Commits:
+		o.Progress = false
+	case slices.Contains([]uint16{mysqllogin.LockWaitTimeout, mysqllogin.ReadOnlyServer, mysqllogin.TooManyConnections}, mysqllogin.Code(err)):
+		o.Progress = true // such as during a backup
+	case o.Ready && mysqllogin.Code(err) == 0 && !p.latest.Load().sync.locked:
+		o.Ready, o.ReadyWhy = false, "a test commit did not complete: "+err.Error()
+	}
+}
+
+// noteGrowth reports whether the binary log has grown, and estimates the size of a transaction for data, which may be nil.
+func (p *process) noteGrowth(end binlog.Location, data *forestall.DataState) (grown bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	before, counted := p.logEnd, p.transactions
+	p.logEnd, p.transactions = end, 0
+	if data != nil {
+		const smallest, decay = 256, 0.9 // a large transaction counts at once, so that lag is rather overestimated
+		if p.transactions = data.Received.Offset; counted > 0 && p.transactions > counted && before.File == end.File {
+			p.averageSize = max(decay*p.averageSize, float64(end.Offset-before.Offset)/float64(p.transactions-counted))
+		}
+		data.OffsetSize = forestall.Bytes(max(p.averageSize, smallest))
+	}
+	return before.File != "" && before != end
+}

@@ -1,0 +1,276 @@
+package mysql
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/internal/db/binlog"
+	"github.com/forestall/forestall/internal/db/mysqllogin"
+	"github.com/forestall/forestall/internal/host/procset"
+	"github.com/forestall/forestall/internal/lazyregexp"
+)
+
+// Wanted describes a planned adoption.
+type Wanted struct {
+	// Spec needs only Sync. The checks that depend on its other fields are skipped if those are empty.
+	Spec    *forestall.MySQLSpec
+	DataDir string
+	Port    int    // 0 accepts any
+	Host    string // the node's address, if known
+	Replica bool   // the server is to become a standby
+}
+
+// Preflight returns what an operator should know before adopting a server on this host. It changes nothing.
+func Preflight(ctx context.Context, w Wanted) (version string, _ []drivers.Finding, _ error) {
+	in, err := inspect(ctx, w)
+	if err != nil {
+		return "", nil, err
+	}
+	return in.variables["version"], in.findings, nil
+}
+
+// inspection collects the results of the checks before an adoption.
+type inspection struct {
+	Wanted
+	process   procset.Proc
+	conn      *mysqllogin.Conn
+	variables mysqllogin.Row // with normalized names; nil if no login succeeded
+	status    status
+	found     adopted
+	findings  []drivers.Finding
+	err       error // of the first query that failed
+}
+
+func (in *inspection) block(check string, needs drivers.Needs, found, remedy string) {
+	in.findings = append(in.findings, drivers.Finding{Check: check, Found: found, Needs: needs, Remedy: remedy, Blocks: true})
+}
+
+func (in *inspection) note(check, found, remedy string) {
+	in.findings = append(in.findings, drivers.Finding{Check: check, Found: found, Remedy: remedy})
+}
+
+func (in *inspection) query(ctx context.Context, statement string) []mysqllogin.Row {
+	rows, err := in.conn.Query(ctx, statement)
+	in.err = cmp.Or(in.err, err)
+	return rows
+}
+
+// list returns the first results of a query with one column, or "".
+func (in *inspection) list(ctx context.Context, statement string) string {
+	const shown = 5
+	all := onlyColumn(in.query(ctx, statement))
+	if len(all) > shown {
+		all = append(all[:shown], fmt.Sprintf("and %d more", len(all)-shown))
+	}
+	return strings.Join(all, ", ")
+}
+
+func (in *inspection) isMariaDB() bool { return strings.Contains(in.variables["version"], "MariaDB") }
+
+func inspect(ctx context.Context, w Wanted) (*inspection, error) {
+	q, err := findServer(w.DataDir)
+	if err != nil {
+		return nil, err
+	}
+	in := &inspection{Wanted: w, process: q, found: startupOf(q)}
+	in.found.Data, in.found.Replica = q.Directory(), w.Replica
+	in.checkProcess(ctx)
+	in.checkOptionFile()
+	if in.login(ctx); in.conn == nil {
+		return in, ctx.Err()
+	}
+	defer in.conn.Close()
+	variables, err := in.conn.Values(ctx, "SHOW GLOBAL VARIABLES")
+	if in.variables = variables.Normalized(); err != nil {
+		return nil, err
+	}
+	if _, err := parseVersion(variables["version"]); err != nil {
+		in.block("version", drivers.NeedsRestart, variables["version"], "install "+supportedVersions)
+		return in, nil
+	}
+	in.status, in.err = queryStatus(ctx, &session{Conn: in.conn})
+	in.locateFiles()
+	in.checkSettings()
+	in.checkNetwork()
+	in.checkReplication(ctx)
+	in.checkContents(ctx)
+	return in, in.err
+}
+
+// login prefers Forestall's account. Without it, root's socket login still allows the other checks.
+func (in *inspection) login(ctx context.Context) {
+	const remedy = "on the primary, run the statements that forestall preflight mysql --sql prints"
+	sockets := socketsOf(in.process)
+	if len(sockets) == 0 {
+		in.block("socket", drivers.NeedsRestart, "the server has no Unix socket, which the agent needs", "set socket in its option file")
+		return
+	}
+	in.found.Socket = sockets[0]
+	password, err := mysqllogin.Password(in.Spec.PasswordFile)
+	if err == nil {
+		in.conn, err = mysqllogin.Open(ctx, mysqllogin.Login{Address: sockets[0], User: mysqllogin.User, Password: password})
+	}
+	const isAdministrator = "SELECT 1 FROM mysql.user WHERE user = 'forestall' AND host = 'localhost' AND super_priv = 'Y' AND grant_priv = 'Y' AND create_user_priv = 'Y'"
+	if err == nil {
+		if row, _ := in.conn.Row(ctx, isAdministrator); row != nil {
+			return
+		}
+		in.conn.Close()
+		err = errors.New("forestall@localhost lacks privileges")
+	}
+	in.conn, _ = mysqllogin.Open(ctx, mysqllogin.Login{Address: sockets[0], User: "root"})
+	switch {
+	case in.Spec.PasswordFile != "":
+		in.block("account", drivers.NeedsReload, err.Error(), remedy)
+	case in.conn == nil:
+		in.block("account", drivers.NeedsReload, "root cannot log in without a password, so the server was not checked", remedy+", and give --password-file")
+	case in.list(ctx, isAdministrator) == "":
+		in.block("account", drivers.NeedsReload, "forestall@localhost is missing or lacks privileges", remedy)
+	}
+}
+
+func (in *inspection) checkSettings() {
+	const noCluster, noEncryption = "Forestall supports only asynchronous and semi-synchronous replication", "encrypt the volume instead; Forestall must read the logs and copy the tables"
+	for _, c := range []struct {
+		name, want string
+		needs      drivers.Needs
+		remedy     string
+	}{
+		{"wsrep_on", "OFF", drivers.NotPossible, "leave the Galera cluster; " + noCluster},
+		{"group_replication_group_name", "", drivers.NotPossible, "leave Group Replication; " + noCluster},
+		{"log_bin", "ON", drivers.NeedsRestart, "enable the binary log: set log_bin and a unique server_id in the option file"},
+		{"binlog_format", "ROW", drivers.NeedsReload, "run SET GLOBAL binlog_format = 'ROW', and let clients reconnect"},
+		{"gtid_mode", "ON", drivers.NeedsReload, "enable GTIDs on all servers with MySQL's online procedure"},
+		{"performance_schema", in.dialect("ON", in.variables["performance_schema"]), drivers.NeedsRestart, "enable it; Forestall reads the server's settings and locks from it"},
+		{"replica_skip_errors", "OFF", drivers.NeedsRestart, "remove the option; it hides lost writes"},
+		{"skip_networking", "OFF", drivers.NeedsRestart, "remove the option"},
+		{"encrypt_binlog", "OFF", drivers.NeedsRestart, noEncryption},
+		{"innodb_encrypt_tables", "OFF", drivers.NeedsReload, noEncryption},
+		{"binlog_encryption", "OFF", drivers.NeedsReload, noEncryption},
+		{"default_table_encryption", "OFF", drivers.NeedsReload, noEncryption},
+	} {
+		if value, ok := in.variables[c.name]; ok && value != c.want {
+			in.block("settings."+c.name, c.needs, value, c.remedy)
+		}
+	}
+	for _, name := range []string{"sync_binlog", "innodb_flush_log_at_trx_commit"} {
+		if value := in.variables[name]; value != "1" {
+			in.note("settings."+name, value, "adoption sets it to 1, which makes commits durable and slower")
+		}
+	}
+	if file := in.variables["init_file"]; file != "" && in.Spec.Options()["init_file"] == "" {
+		in.note("settings.init_file", file, "new standbys do not run it; it must not write, because a managed server starts read-only")
+	}
+	if in.isMariaDB() && in.Spec.Sync > 1 {
+		in.block("sync", drivers.NotPossible, strconv.Itoa(in.Spec.Sync), errOneAcknowledgment.Error())
+	}
+}
+
+func (in *inspection) dialect(mysql, mariaDB string) string {
+	return (&server{r: record{MariaDB: in.isMariaDB()}}).dialect(mysql, mariaDB)
+}
+
+func (in *inspection) checkNetwork() {
+	v := in.variables
+	if in.Port != 0 && v.Int("port") != int64(in.Port) {
+		in.block("port", drivers.NeedsReload, "the server listens on port "+v["port"], "correct the port in mysql.adopt or mysql.adopt_replicas")
+	}
+	const remedy = "let the server listen on the node's address, so that standbys and probes can connect"
+	switch bound := v["bind_address"]; {
+	case bound != "localhost" && !net.ParseIP(bound).IsLoopback(), bound == in.Host:
+	case in.Host == "":
+		in.findings = append(in.findings, drivers.Finding{Check: "settings.bind_address", Found: bound, Needs: drivers.NeedsRestart, Remedy: remedy})
+	default:
+		in.block("settings.bind_address", drivers.NeedsRestart, bound, remedy)
+	}
+}
+
+func (in *inspection) checkReplication(ctx context.Context) {
+	v := in.variables
+	sources := in.query(ctx, in.dialect("SHOW REPLICA STATUS", "SHOW ALL REPLICAS STATUS"))
+	switch {
+	case len(sources) > 1 || len(sources) == 1 && sources[0]["channel_name"]+sources[0]["connection_name"] != "":
+		in.block("sources", drivers.NotPossible, "the server has several or named replication channels", "keep only the default channel")
+	case in.Replica && len(sources) == 0:
+		in.block("role", drivers.NeedsReload, "the server is not a replica", "let it replicate from the primary, or remove it from mysql.adopt_replicas")
+	case !in.Replica && (len(sources) > 0 || v.On("read_only")):
+		in.block("role", drivers.NeedsReload, "the server is read-only or has a replication source", "adopt the primary; if this is the primary, run RESET REPLICA ALL and turn read_only off")
+	case in.Replica && !v.On("log_replica_updates"):
+		in.block("settings.log_slave_updates", drivers.NeedsRestart, "OFF", "enable it, so that other standbys can catch up after this one is promoted")
+	case in.Host != "" && in.status.replica.Int("sql_delay") > 0 && in.Spec.Delay() == 0:
+		in.block("delay", drivers.NeedsReload, "the replica is delayed, but its standby rule is not", "set delay in the rule")
+	case !in.Replica && v.On("rpl_semi_sync_source_enabled") && in.Spec.Sync == 0:
+		in.block("sync", drivers.NeedsReload, "the primary is semi-synchronous, but the group would not be", "set mysql.sync (here: --sync), or turn semi-synchronous replication off")
+	}
+	if filters := in.filters(ctx); filters != "" {
+		in.block("filters", drivers.NeedsRestart, filters, "remove the filters; a failover would lose the filtered writes")
+	}
+	if replicas := in.list(ctx, "SELECT CONCAT(user, '@', host) FROM information_schema.processlist WHERE command LIKE 'Binlog Dump%'"); replicas != "" {
+		in.note("replicas", replicas, "list them in mysql.adopt_replicas, or point them at the group's address with GTIDs and without semi-synchronous replication")
+	}
+	if clients := in.list(ctx, "SELECT DISTINCT user FROM mysql.user WHERE user REGEXP '^(orchestrator|orc_|maxscale|vt_dba|mha)'"); clients != "" {
+		in.note("manager", "accounts of another manager: "+clients, "turn off its failover and rejoin for this database")
+	}
+}
+
+func (in *inspection) filters(ctx context.Context) string {
+	var found []string
+	values := []mysqllogin.Row{in.variables}
+	if strings.HasPrefix(in.variables["version"], "8.4") {
+		values = append(values, in.query(ctx, "SHOW BINARY LOG STATUS")...)
+	} else {
+		values = append(values, in.query(ctx, "SHOW MASTER STATUS")...)
+	}
+	for _, row := range append(values, in.status.replica) {
+		for name, value := range row {
+			if value != "" && filterName.MatchString(name) {
+				found = append(found, name+" = "+value)
+			}
+		}
+	}
+	if !in.isMariaDB() {
+		found = append(found, onlyColumn(in.query(ctx, "SELECT CONCAT(LOWER(filter_name), ' = ', filter_rule) FROM performance_schema.replication_applier_global_filters WHERE filter_rule <> ''"))...)
+	}
+	return strings.Join(slices.Compact(slices.Sorted(slices.Values(found))), ", ")
+}
+
+var filterName = lazyregexp.New(`^(binlog|replicate)_(wild_)?(do|ignore|rewrite)_`)
+
+func (in *inspection) checkContents(ctx context.Context) {
+	const tables = `SELECT CONCAT(table_schema, '.', table_name) FROM information_schema.tables
+		WHERE table_type IN ('BASE TABLE', 'SYSTEM VERSIONED') AND table_schema NOT IN ('mysql', 'sys', 'performance_schema') AND `
+	if found := in.list(ctx, tables+"engine <> 'InnoDB'"); found != "" {
+		in.block("engines", drivers.NeedsReload, "tables that do not use InnoDB: "+found, "convert them with ALTER TABLE ... ENGINE = InnoDB; they do not survive a fence or a copy")
+	}
+	if found := in.list(ctx, tables+"create_options REGEXP 'ENCRYPT(ION|ED).?=.?Y'"); found != "" {
+		in.block("encryption", drivers.NeedsReload, "encrypted tables: "+found, "encrypt the volume instead; Forestall does not copy keys")
+	}
+	if found := in.list(ctx, tables+"(table_schema, table_name) NOT IN (SELECT table_schema, table_name FROM information_schema.statistics WHERE index_name = 'PRIMARY')"); found != "" {
+		in.note("primary_keys", "tables without a primary key: "+found, "add one; a standby may scan the table for each changed row, which delays a failover")
+	}
+	if found := in.list(ctx, "SELECT CONCAT(user, '@', host) FROM mysql.user WHERE super_priv = 'Y' AND host <> 'localhost'"); found != "" {
+		in.note("privileges", "remote accounts with SUPER: "+found, "give applications fewer privileges; these accounts can turn off read_only and the binary log")
+	}
+	if in.isMariaDB() {
+		return
+	}
+	for _, row := range in.query(ctx, persistedQuery) { // the driver starts the server without mysqld-auto.cnf
+		in.found.Options += optionLine("loose_"+row["name"], row["value"])
+	}
+}
+
+// checkHistory requires that the primary has all transactions of the replica.
+func (in *inspection) checkHistory(primary binlog.Set) {
+	has := in.status.applied
+	if errant := has.Latest().Union(has.From(in.status.server["identity"])).Minus(primary); len(errant) > 0 {
+		in.block("errant_transactions", drivers.NotPossible, "the primary lacks "+errant.String(), "remove this replica from mysql.adopt_replicas, so that a new one is copied")
+	}
+}

@@ -1,0 +1,178 @@
+package mysql
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/drivers/internal/dbserver"
+	"github.com/forestall/forestall/drivers/internal/prereq"
+	"github.com/forestall/forestall/internal/db/binlog"
+)
+
+// errDiverged means that a standby cannot reach the state of its source through replication.
+var errDiverged = errors.New("the data has diverged")
+
+// rejoin turns existing data into a standby of ref.Source, or else replaces it.
+func (s *server) rejoin(ctx context.Context) error {
+	err := inOrder(ctx, s.killHungStandby, s.rollBackUnsent, s.start, s.rotatePassword, s.follow(true))
+	if errors.Is(err, errBroken) { // the relay log may be damaged
+		err = s.follow(false)(ctx)
+	}
+	if ctx.Err() != nil || !errors.Is(err, errDiverged) && !errors.Is(err, errBroken) && !errors.Is(err, errExited) {
+		return err
+	}
+	s.warn("the standby needs a new copy: %v", err)
+	return s.copy(ctx, true)
+}
+
+// rollBackUnsent handles a former primary. Its crash recovery would commit transactions that no standby has
+// received. MariaDB can roll them back instead, along with some that the new primary has.
+func (s *server) rollBackUnsent(ctx context.Context) error {
+	if !s.r.Writer && !s.r.Fenced {
+		return nil
+	}
+	src, err := s.querySource(ctx, s.ref.Source)
+	if err != nil {
+		return err
+	}
+	// A server skips the events that have its own ID, and it may need some of them again.
+	if err := s.change(func(r *record) { r.ServerID, r.Shared = newServerID(), src.Config }); err != nil {
+		return err
+	}
+	if !s.r.MariaDB || s.running() != nil || len(s.r.Final) > 0 && src.applied.Contains(s.r.Final) {
+		return nil
+	}
+	if unsent, err := s.saveTransactions(ctx, s.paths().Binlog, src.applied, true); len(unsent) == 0 || err != nil {
+		return err
+	}
+	return s.startWith(ctx, "--init-rpl-role=SLAVE")
+}
+
+// compare returns this server's status and then the source's, which must therefore contain it.
+func (s *server) compare(ctx context.Context, address string) (st status, src source, err error) {
+	if st, err = s.status(ctx); err != nil {
+		return st, src, err
+	}
+	if src, err = s.querySource(ctx, address); err != nil {
+		return st, src, err
+	}
+	st.errant = st.applied.Latest().Union(st.errant).Minus(src.applied)
+	return st, src, s.change(func(r *record) {
+		if r.Own, r.Shared = src.applied.From(st.server["identity"]), src.Config; len(r.Own) == 0 {
+			r.Own = nil
+		}
+	})
+}
+
+// follow returns a step that connects the running server to ref.Source and waits until it has caught up.
+func (s *server) follow(keepRelayLog bool) func(context.Context) error {
+	return func(ctx context.Context) error {
+		if s.r.Link.Source != s.ref.Source {
+			if err := s.stopReceiver(ctx); err != nil {
+				return err
+			}
+		}
+		st, src, err := s.compare(ctx, s.ref.Source)
+		keep := keepRelayLog && s.r.History == src.upstream && s.r.Link.Source == s.ref.Source
+		if err == nil && len(st.errant) == 0 && !src.applied.Contains(st.received) {
+			keep = false
+			st, src, err = s.setRelayLogAside(ctx)
+		}
+		switch {
+		case err != nil:
+			return err
+		case len(st.errant) > 0:
+			return fmt.Errorf("%w: the primary lacks %s", errDiverged, st.errant)
+		case st.writer.Int("timeline") < src.writer.Int("oldest_timeline"):
+			return fmt.Errorf("%w: the primary had errant transactions when it was promoted", errDiverged)
+		}
+		return s.unblocked(ctx, s.enforceRole, func(ctx context.Context) error { return s.connect(ctx, src.link, src.upstream, keep) },
+			func(ctx context.Context) error { return s.awaitCatchUp(ctx, src) })
+	}
+}
+
+// setRelayLogAside stops the applier before it reaches transactions that the source lacks, and saves them.
+func (s *server) setRelayLogAside(ctx context.Context) (st status, src source, err error) {
+	if err := s.stopReplication(ctx); err != nil {
+		return st, src, err
+	}
+	if st, src, err = s.compare(ctx, s.ref.Source); err == nil {
+		_, err = s.saveTransactions(ctx, s.paths().RelayLog, src.applied, false)
+	}
+	// The source is not the history that the standby knew, so what it had is no floor.
+	return st, src, cmp.Or(err, s.change(func(r *record) { r.History.Since = math.MaxInt64 }))
+}
+
+// awaitCatchUp waits until the standby has received what the source had, and is ready.
+func (s *server) awaitCatchUp(ctx context.Context, src source) error {
+	p, why := s.running(), ""
+	if p == nil {
+		return errNotRunning
+	}
+	p.diverged.Store(nil)
+	checked := time.Now()
+	err := poll(ctx, func() (bool, error) {
+		st, err := s.status(ctx)
+		switch why = s.whyUnready(p, st); {
+		case err != nil:
+			return false, err
+		case len(st.errant) > 0:
+			return false, errDiverged
+		case !st.applying() || !st.receiving():
+			return false, errBroken
+		case why == "" && st.received.Contains(src.applied) && (s.ref.Tier != forestall.Warm || st.applied.Contains(src.applied)):
+			s.register(ctx, src, st.replica["relay_source_log_file"])
+			return true, nil
+		case time.Since(checked) > time.Second: // the synchronous standby set may have changed
+			checked = time.Now()
+			return false, s.keepUp(ctx, p)
+		}
+		s.ref.Report(95, fmt.Sprintf("catching up: %d of %d transactions applied", st.applied.Count(), src.applied.Count()))
+		return false, nil
+	})
+	if err != nil {
+		return fmt.Errorf("%w: %s", err, cmp.Or(why, "the standby has not caught up"))
+	}
+	return s.inherit(ctx, p)
+}
+
+// discardedDir holds what rejoins have discarded. The driver never removes it.
+const discardedDir = "discarded"
+
+// saveTransactions writes the transactions of a log that the source lacks to a file for the operator, and returns them.
+func (s *server) saveTransactions(ctx context.Context, base string, source binlog.Set, onlyTail bool) (binlog.Set, error) {
+	files, err := binlog.Files(base)
+	if err == nil && onlyTail {
+		files, err = binlog.Tail(ctx, files, source)
+	}
+	if err != nil {
+		return nil, err
+	}
+	s.ref.Report(5, "looking for transactions that the primary lacks")
+	f, err := os.OpenFile(s.dir.At("conf", "discarded.new"), os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	defer os.Remove(f.Name())
+	digest := sha256.New()
+	saved, err := binlog.Extract(ctx, io.MultiWriter(f, digest), files, source)
+	if err = errors.Join(err, f.Sync(), f.Close()); err != nil || len(saved) == 0 {
+		return nil, prereq.Field("save the transactions that the primary lacks", err)
+	}
+	dir := s.dir.At(discardedDir)
+	path := filepath.Join(dir, fmt.Sprintf("%s-%x.binlog", time.Now().UTC().Format(time.DateOnly), digest.Sum(nil)[:6]))
+	if err := cmp.Or(os.MkdirAll(dir, 0o700), os.Rename(f.Name(), path), dbserver.SyncDir(dir), dbserver.SyncDir(s.dir.String())); err != nil {
+		return nil, err
+	}
+	s.warn("transactions that the primary lacks (%s%s) are saved in %s", s.dialect("", "up to "), saved, path)
+	return saved, nil
+}

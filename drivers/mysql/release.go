@@ -1,0 +1,123 @@
+package mysql
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/drivers"
+)
+
+// Release implements drivers.Releaser. The server keeps running in its role, and later starts in that role.
+func (d *Driver) Release(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
+	if !Owns(ref.Dir) {
+		return drivers.Result{Message: "the server is already unmanaged"}, nil
+	}
+	return d.task(ctx, "release", ref, (*server).release)
+}
+
+func (s *server) release(ctx context.Context) (res drivers.Result, err error) {
+	ad := s.r.Adopted
+	if ad == nil {
+		err = s.checkProvisioned(ctx)
+	}
+	if err == nil && s.running() != nil {
+		err = s.restoreVariables(ctx)
+	}
+	if err != nil {
+		return res, err
+	}
+	primary := s.r.Writer || s.isPrimary()
+	role := "\n[mysqld]\nread_only = ON\nevent_scheduler = OFF\n"
+	if primary {
+		role = fmt.Sprintf("\n[mysqld]\nread_only = OFF\nloose_super_read_only = OFF\nevent_scheduler = %s\n", map[bool]string{true: "ON", false: "OFF"}[s.runsEvents()])
+	}
+	res.Message = "the accounts and the schema named forestall remain, because standbys may use them"
+	switch {
+	case ad == nil:
+		res.Message += "; start the server with --defaults-file=" + s.optionFile()
+		err = s.writeOptionFile(s.optionLines("loose_", s.inheritable(s.r.Shared.Variables)) + role)
+	case ad.Replica != primary: // its own options describe its role
+		err = ad.endOptionFile("")
+	case ad.hasWriteBlock():
+		res.Message += "; the server's role has changed, so " + ad.lastOptionFile() + " now ends with read_only and event_scheduler"
+		err = ad.endOptionFile(role)
+	}
+	if err == nil && s.ref.LetGo != nil {
+		err = s.ref.LetGo(ctx)
+	}
+	if err != nil {
+		return res, err
+	}
+	if s.forget(); ad == nil {
+		return res, stateFile.Remove(s.dir, s.passwordPath())
+	}
+	return res, stateFile.Remove(s.dir, s.dir.Data(), s.dir.Conf(), s.dir.Run(), s.dir.Drill().String())
+}
+
+func (s *server) restoreVariables(ctx context.Context) error {
+	var settings []setting
+	if !s.r.Handover {
+		settings = append(settings, noWait)
+	}
+	if ad := s.r.Adopted; ad != nil {
+		for _, name := range slices.Sorted(maps.Keys(ad.Displaced)) {
+			settings = append(settings, setting{name, ad.Displaced[name]})
+		}
+	}
+	if err := s.ensure(ctx, settings...); err != nil {
+		return err
+	}
+	if s.r.Writer && s.isPrimary() {
+		return inOrder(ctx, s.restoreBypass, s.allowWrites)
+	}
+	return s.restoreBypass(ctx)
+}
+
+// Deprovision implements drivers.Driver. It keeps the data of an adopted server, and what rejoins have discarded.
+func (d *Driver) Deprovision(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
+	r, exists, err := stateFile.Leave(ref, discardedDir, "log")
+	switch {
+	case err != nil:
+		return drivers.Result{}, ref.Wrap("deprovision", err)
+	case !exists || r.Resource == "":
+		err = Stop(ctx, ref.Dir)
+		return drivers.Result{Empty: err == nil, Message: "there is no server"}, ref.Wrap("deprovision", err)
+	case r.Adopted != nil && !r.OwnData && (ref.Role == forestall.RoleNone || !r.Writer && !r.Fenced && r.Link.Source == ""): // the rollback of an adoption
+		res, err := d.Release(ctx, ref)
+		res.Empty = err == nil && !r.Writer
+		return res, err
+	}
+	s, err := d.newServer(ref, r)
+	if err != nil {
+		return drivers.Result{}, ref.Wrap("deprovision", err)
+	}
+	res, err := s.remove(ctx)
+	return res, ref.Wrap("deprovision", err)
+}
+
+func (s *server) remove(ctx context.Context) (drivers.Result, error) {
+	res := drivers.Result{Empty: true, Message: "stopped the server and removed its directory"}
+	stop, created := s.kill, []string{s.staging(), s.dir.Drill().String(), s.dir.Run(), s.dir.Conf(), s.dir.Log()}
+	if ad := s.r.Adopted; ad != nil {
+		s.ref.Source, stop, created = "", s.stop, append(created, s.dir.Data())
+		res.Message += fmt.Sprintf("; the adopted data remains in %s, and is read-only until Forestall's options are removed from %s", ad.Data, ad.lastOptionFile())
+	} else if s.r.OwnData {
+		created = append(created, s.dir.Data(), s.logDir())
+	}
+	if err := stop(ctx); err != nil {
+		return drivers.Result{}, err
+	}
+	if source := s.r.Link.Source; source != "" { // otherwise the retention ends at mysql.max_retained_binlog
+		_ = s.remote(ctx, source, func(ctx context.Context, c *session) error {
+			return c.Exec(ctx, "DELETE FROM forestall.standby WHERE resource = ?", s.ref.Resource)
+		})
+	}
+	if _, err := os.Stat(s.dir.At(discardedDir)); err == nil {
+		res.Message += "; " + s.dir.At(discardedDir) + " remains"
+	}
+	return res, stateFile.Remove(s.dir, created...)
+}

@@ -1,0 +1,132 @@
+package mysql
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/internal/prereq"
+	"github.com/forestall/forestall/internal/db/mysqllogin"
+)
+
+// Reload implements drivers.Reloader. It also does the periodic work that the servers cannot do
+// themselves, such as serving copies and following the synchronous standby set.
+func (d *Driver) Reload(ctx context.Context, ref drivers.Ref) ([]forestall.PendingChange, error) {
+	s, _, err := d.observe(ref)
+	if err != nil {
+		return nil, ref.Wrap("reload", err)
+	}
+	p := s.running()
+	if p == nil || !s.r.Usable {
+		return nil, nil
+	}
+	if err := s.maintain(ctx, p); err != nil && ctx.Err() == nil { // Monitor reports its effects
+		d.cfg.Log.Info("periodic maintenance failed", "group", ref.Group, "resource", ref.Resource, "err", err)
+	}
+	if err := inOrder(ctx, s.checkProduct, s.rotatePassword, s.acceptSettings); err != nil {
+		return nil, ref.Wrap("reload", err)
+	}
+	pending, err := s.applySettings(ctx)
+	if port := s.wantedPort(); port != 0 && port != s.r.Port {
+		pending = append(pending, forestall.PendingChange{Field: "mysql.port", Detail: fmt.Sprintf("%d -> %d", s.r.Port, port)})
+	}
+	loaded, loadedErr := os.Stat(fmt.Sprintf("/proc/%d/exe", p.PID))
+	if installed, err := os.Stat(s.spec.Server); err == nil && loadedErr == nil && !os.SameFile(loaded, installed) {
+		pending = append(pending, forestall.PendingChange{Field: "mysql.server", Detail: "the program has changed"})
+	}
+	slices.SortFunc(pending, func(a, b forestall.PendingChange) int { return cmp.Compare(a.Field, b.Field) })
+	return pending, ref.Wrap("reload", err)
+}
+
+// applySettings applies the changes of mysql.settings that need no restart, and returns the others.
+func (s *server) applySettings(ctx context.Context) (pending []forestall.PendingChange, failure error) {
+	inEffect := map[string]string{}
+	maps.Copy(inEffect, s.r.InEffect)
+	for _, option := range slices.Sorted(maps.Keys(merged(s.r.InEffect, s.r.Accepted))) {
+		value, wanted := s.r.Accepted[option]
+		if was, had := inEffect[option]; had == wanted && was == value {
+			continue
+		}
+		switch err := s.applySetting(ctx, option); {
+		case mysqllogin.Code(err) != 0: // the server program has accepted it as a startup option
+			pending = append(pending, forestall.PendingChange{Field: "mysql.settings." + option, Detail: "cannot be changed on a running server"})
+		case err != nil:
+			failure = prereq.Field("mysql.settings."+option, err)
+		case wanted:
+			inEffect[option] = value
+		default:
+			delete(inEffect, option)
+		}
+	}
+	return pending, cmp.Or(failure, s.change(func(r *record) { r.InEffect = merged(inEffect) }))
+}
+
+func (s *server) applySetting(ctx context.Context, option string) error {
+	name := variableOf(option)
+	if name == scheduler && !s.isPrimary() {
+		return nil
+	}
+	value, ok := s.r.Accepted[option]
+	if !ok {
+		value, ok = merged(s.r.Shared.Options, s.r.Shared.Variables)[name]
+	}
+	if !ok {
+		return s.exec(ctx, "SET GLOBAL "+name+" = DEFAULT")
+	}
+	err := s.setGlobal(ctx, name, value)
+	if mysqllogin.Code(err) == mysqllogin.ReadOnlyVariable { // an adopted server may have that value already
+		if current, _ := s.variables(ctx); strings.EqualFold(current[name], value) {
+			return nil
+		}
+	}
+	return err
+}
+
+func (s *server) maintain(ctx context.Context, p *process) error {
+	st, err := s.recentStatus(ctx, p)
+	if err != nil || st.server.On("closed") {
+		return err
+	}
+	s.reserveSessions(ctx, p)
+	requested, err := s.serveCopies(ctx, p)
+	if ad := s.r.Adopted; ad != nil { // configuration management may have replaced the file
+		err = errors.Join(err, ad.endOptionFile(writeBlock))
+	}
+	if !s.isPrimary() {
+		return errors.Join(err, s.enforceRole(ctx), s.keepUp(ctx, p))
+	}
+	return errors.Join(err, s.resolveStall(ctx, st, requested), s.resumeWrites(ctx, st), s.enforceRole(ctx), inOrder(ctx, s.captureConfig, s.publish), s.retainLogs(ctx))
+}
+
+// keepUp compares a standby with its source, and takes over the source's configuration and choice of account.
+// It leaves replication that was stopped to a rejoin.
+func (s *server) keepUp(ctx context.Context, p *process) error {
+	if s.r.Link.Source == "" {
+		return nil
+	}
+	st, src, err := s.compare(ctx, s.r.Link.Source)
+	if err != nil {
+		return err
+	}
+	if !src.applied.Contains(st.received) {
+		if !src.server.On("read_only") { // a source that is starting may be outdated itself
+			p.diverged.Store(new(st.received.Latest().Minus(src.applied).String()))
+		}
+		return nil
+	}
+	p.diverged.Store(nil)
+	if (s.r.Link != src.link || s.r.History != src.upstream) && st.applying() {
+		if err := s.connect(ctx, src.link, src.upstream, s.r.Link.acknowledges() || !s.r.MariaDB); err != nil {
+			return err
+		}
+	}
+	s.register(ctx, src, st.replica["relay_source_log_file"])
+	return s.inherit(ctx, p)
+}

@@ -1,0 +1,208 @@
+package mysql
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/internal/db/binlog"
+)
+
+// link is the configuration of a standby's replication connection.
+type link struct {
+	Source   string `json:"source"`
+	Account  string `json:"account"`
+	Password string `json:"password"` // a digest, which only detects a change
+	TLS      bool   `json:"tls,omitempty"`
+	Delay    int    `json:"delay,omitempty"` // seconds
+}
+
+func (l link) acknowledges() bool { return strings.HasPrefix(l.Account, memberPrefix) }
+
+// errBroken means that replication has stopped with an error.
+var errBroken = errors.New("replication has failed")
+
+// stopWithin is how long a replication thread may take to stop. One can wait for a lost source, a lock
+// or the rest of a transaction.
+const stopWithin = 3 * time.Second
+
+// stopThreads restarts the server if the statement does not return. The relay log survives that.
+func (s *server) stopThreads(ctx context.Context, statement string) error {
+	if s.ref.Task == "" {
+		return s.exec(ctx, statement)
+	}
+	if err := within(ctx, stopWithin, s.sql(statement)); !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil {
+		return err
+	}
+	s.warn("replication did not stop within %v, so the standby was restarted", stopWithin)
+	return inOrder(ctx, s.kill, s.start)
+}
+
+func (s *server) stopReceiver(ctx context.Context) error {
+	return s.stopThreads(ctx, "STOP REPLICA IO_THREAD")
+}
+
+func (s *server) stopReplication(ctx context.Context) error {
+	return s.stopThreads(ctx, "STOP REPLICA")
+}
+
+// applyRelayLog waits until the transactions that the standby has received so far are applied.
+func (s *server) applyRelayLog(ctx context.Context) error {
+	var first status
+	started, advanced := false, false
+	err := poll(ctx, func() (bool, error) {
+		st, err := s.status(ctx)
+		if first.at.IsZero() {
+			first = st
+		}
+		switch {
+		case err != nil || st.applied.Contains(first.received):
+			return true, err
+		case !st.applying() && started:
+			return false, fmt.Errorf("%w: cannot apply the relay log: %s", errBroken, st.replica["last_sql_error"])
+		case !st.applying():
+			started = true
+			return false, s.startApplier(ctx, st)
+		}
+		advanced = st.applied.Count() > first.applied.Count()
+		s.ref.Report(50, fmt.Sprintf("applying the relay log: %d transactions remain", st.received.Count()-st.applied.Count()))
+		return false, nil
+	})
+	if err != nil && ctx.Err() != nil && advanced {
+		return fmt.Errorf("%w: %w", drivers.ErrLoading, err)
+	}
+	return err
+}
+
+// startApplier starts the applier without losing the relay log. MariaDB deletes that log when GTID
+// replication starts, so it continues from a file position instead.
+func (s *server) startApplier(ctx context.Context, st status) error {
+	if s.r.MariaDB && !st.receiving() {
+		files, err := binlog.Files(s.paths().RelayLog)
+		if err != nil {
+			return err
+		}
+		next, err := binlog.FirstMissing(ctx, files, st.applied)
+		if err != nil {
+			return err
+		}
+		host, _, _ := net.SplitHostPort(s.r.Link.Source)
+		if err := s.exec(ctx, "CHANGE MASTER TO MASTER_HOST = ?, MASTER_USE_GTID = no, RELAY_LOG_FILE = ?, RELAY_LOG_POS = ?", host, next.File, next.Offset); err != nil {
+			return err
+		}
+	}
+	return s.exec(ctx, "START REPLICA SQL_THREAD")
+}
+
+// resume reconnects a standby to its source, which may be down.
+func (s *server) resume(ctx context.Context) error {
+	if s.r.Link.Source == "" {
+		return nil
+	}
+	if err := s.enforceRole(ctx); err != nil {
+		return err
+	}
+	return s.connect(ctx, s.r.Link, s.r.History, true)
+}
+
+// uses reports whether the server's connection is configured as l.
+func (s *server) uses(st status, l link) bool {
+	return s.r.Link == l && st.replica["source_user"] == l.Account && net.JoinHostPort(st.replica["source_host"], st.replica["source_port"]) == l.Source &&
+		st.replica.Int("sql_delay") == int64(l.Delay) && st.replica["using_gtid"] != "No"
+}
+
+// connect makes the standby replicate through want, from a primary with history h. Unless keep is true, the
+// caller has seen that the source has the contents of the relay log.
+func (s *server) connect(ctx context.Context, want link, h history, keep bool) error {
+	st, err := s.status(ctx)
+	switch {
+	case err != nil:
+		return err
+	case s.uses(st, want) && s.r.History == h && st.source() != "" && st.applying():
+		return nil
+	case s.uses(st, want) && s.r.History == h && st.source() != "" && keep:
+		return s.startApplier(ctx, st)
+	}
+	if err := s.stopReceiver(ctx); err != nil {
+		return err
+	}
+	// MySQL keeps its relay log if the applier runs during the change.
+	keepsLog := keep && !s.r.MariaDB && st.replica.On("auto_position") && st.replica.Int("sql_delay") == int64(want.Delay)
+	switch {
+	case keepsLog:
+		err = s.startApplier(ctx, st)
+	case keep && s.r.Link.Delay == 0:
+		err = inOrder(ctx, s.applyRelayLog, s.discardRelayLog(h))
+	default:
+		err = s.discardRelayLog(h)(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	if err := s.change(func(r *record) { r.Link, r.History, r.Writer, r.Fenced = want, h, false, false }); err != nil {
+		return err
+	}
+	// Only a member's account may ever be combined with acknowledgments.
+	if err := s.ensure(ctx, setting{"rpl_semi_sync_replica_enabled", "OFF"}, setting{"sync_relay_log", "10000"}); err != nil {
+		return err
+	}
+	if err = s.changeSource(ctx, want, keepsLog); err == nil && want.acknowledges() {
+		if err = s.ensure(ctx, setting{"sync_relay_log", "1"}, setting{"rpl_semi_sync_replica_enabled", "ON"}); err == nil && keepsLog {
+			err = s.exec(ctx, "FLUSH NO_WRITE_TO_BINLOG RELAY LOGS") // makes the earlier events durable
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return s.exec(ctx, "START REPLICA")
+}
+
+// discardRelayLog returns a step that resets replication to what has been applied.
+func (s *server) discardRelayLog(h history) func(context.Context) error {
+	return func(ctx context.Context) error {
+		if err := s.stopReplication(ctx); err != nil {
+			return err
+		}
+		st, err := s.status(ctx)
+		if err = cmp.Or(err, s.raiseFloor(st, h)); err != nil {
+			return err
+		}
+		if err := s.exec(ctx, "RESET REPLICA ALL"); err != nil || !s.r.MariaDB {
+			return err
+		}
+		return s.exec(ctx, "SET GLOBAL gtid_slave_pos = ?", st.applied.Latest().String())
+	}
+}
+
+// raiseFloor records what the standby has, before it discards some of that. The leader may rely on it
+// unless the primary has changed.
+func (s *server) raiseFloor(st status, h history) error {
+	return s.change(func(r *record) {
+		if r.Floor = max(r.Floor, st.received.Count()); r.History != h || r.Link.Source == "" {
+			r.Floor = 0
+		}
+	})
+}
+
+func (s *server) changeSource(ctx context.Context, l link, onlyReceiver bool) error {
+	host, port, err := net.SplitHostPort(l.Source)
+	if err != nil {
+		return err
+	}
+	number, err := strconv.Atoi(port)
+	if err != nil {
+		return err
+	}
+	options := "SOURCE_HOST = ?, SOURCE_PORT = ?, SOURCE_USER = ?, SOURCE_PASSWORD = ?, SOURCE_SSL = ?, SOURCE_CONNECT_RETRY = 1, SOURCE_HEARTBEAT_PERIOD = 1"
+	if !onlyReceiver {
+		options += fmt.Sprintf(", SOURCE_DELAY = %d, ", l.Delay) + s.dialect("SOURCE_AUTO_POSITION = 1, SOURCE_RETRY_COUNT = 0, GET_SOURCE_PUBLIC_KEY = 1", "SOURCE_USE_GTID = slave_pos")
+	}
+	statement := s.dialect("CHANGE REPLICATION SOURCE TO "+options, "CHANGE MASTER TO "+strings.ReplaceAll(options, "SOURCE_", "MASTER_"))
+	return s.exec(ctx, statement, host, number, l.Account, replicationPassword(s.storedPassword()), l.TLS)
+}

@@ -1,0 +1,248 @@
+package mysql
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/internal/db/binlog"
+)
+
+func TestSwitchoverUnderPrivilegedWritersLosesNothing(t *testing.T) {
+	a, b := newLab(t).pair()
+	for range 2 {
+		reader, _ := a.session()
+		go reader.Exec(t.Context(), "SELECT SLEEP(600) FROM forestall.writer") //nolint:errcheck // the fence ends it
+		w := a.acknowledges(a.write(4, 1e6), 40)
+		a.switchOver(b)
+		b.hasAll(w)
+		first := b.blockedWrites(1)
+		if message := a.join(b); strings.Contains(message, "copy") {
+			t.Errorf("the former primary did not simply rejoin: %s", message)
+		}
+		b.acknowledges(first, 1)
+		a.acknowledgesNone(a.write(2, 1))
+		a.expect(allRows, b.sql(allRows))
+		a, b = b, a
+	}
+}
+
+func TestRejectedSwitchoverLeavesPrimaryWritable(t *testing.T) {
+	a, b := newLab(t).pair()
+	for want, statements := range map[string][]string{
+		"writes are still open": {"BEGIN", "INSERT INTO app.t (id) VALUES (-1)", "DO SLEEP(2.2)"},
+		"backup":                {pick("LOCK INSTANCE FOR BACKUP", "BACKUP STAGE START")},
+	} {
+		c, _ := a.session(statements...)
+		_, err := a.try((*Driver).Prepare, with(b))
+		if contains(t, err, want); !errors.Is(err, forestall.ErrRefused) {
+			t.Errorf("got %v, want a refusal", err)
+		}
+		c.Close()
+		a.expect("SELECT COUNT(*) FROM information_schema.processlist WHERE user = LEFT(USER(), LENGTH(user))", "1")
+	}
+	c, _ := a.session("LOCK TABLES app.t WRITE")
+	_, err := a.try((*Driver).Fence, with(b))
+	contains(t, err, "cannot block writes")
+	c.Close()
+	a.acknowledges(a.write(1, 1), 1)
+	a.promote()
+	a.acknowledges(a.write(1, 1), 1)
+}
+
+func TestPromotionAppliesAcknowledgedRelayLog(t *testing.T) {
+	for _, event := range []string{"locked", "crashed", "restarted", "stopped"} {
+		t.Run(event, func(t *testing.T) {
+			a, b := newLab(t).pair()
+			if event == "stopped" {
+				b.sql("STOP REPLICA SQL_THREAD")
+			} else {
+				b.session("LOCK TABLES app.t READ")
+			}
+			w := a.acknowledges(a.write(3, 1e6), 30)
+			a.sql("CREATE TABLE app.later (id INT PRIMARY KEY)", "FLUSH BINARY LOGS")
+			acknowledged := a.until("responds", func(o forestall.Observed) bool { return o.Ready }).Data.Received
+			a.acknowledges(w, w.count.Load()+30)
+			a.crash()
+			switch event {
+			case "stopped":
+				b.sql("STOP REPLICA")
+			case "crashed":
+				b.crash()
+			case "restarted":
+				b.crash()
+				b.do((*Driver).Restart)
+			}
+			b.until("reports its relay log", func(o forestall.Observed) bool {
+				return event == "crashed" && o.Unreplayed || o.Data.Received.Contains(acknowledged)
+			})
+			b.promote()
+			b.hasAll(w)
+		})
+	}
+}
+
+func TestCrashedPrimaryRejoinsWithoutUnacknowledgedWrites(t *testing.T) {
+	a, b := newLab(t).pair()
+	w := a.acknowledges(a.write(2, 20), 40)
+	b.sql("STOP REPLICA IO_THREAD")
+	unsent := a.blockedWrites(3)
+	a.crash()
+	a.acknowledgesNone(unsent)
+	b.promote()
+	b.hasAll(w)
+	b.blockedWrites(2)
+	if message := a.join(b); strings.Contains(message, "new copy") == isMariaDB() || len(a.discarded()) == 0 {
+		t.Errorf("want saved transactions, and a copy only for MySQL: %s", message)
+	}
+	b.expect("SELECT @@read_only + 0", "0")
+	b.acknowledges(b.write(1, 3), 3)
+	a.expect(allRows, b.sql(allRows))
+}
+
+func TestRestartInPlaceKeepsWritesAndKeepsWaiting(t *testing.T) {
+	a, b := newLab(t).pair()
+	w := a.acknowledges(a.write(3, 1e6), 50)
+	a.crash()
+	b.crash()
+	a.startOutside(filepath.Join(a.ref.Dir, "conf", "my.cnf"))
+	a.acknowledgesNone(a.write(1, 1))
+	a.expect("SELECT @@read_only AND @@skip_networking", "1")
+	if res, err := a.try((*Driver).Restart, func(r *drivers.Ref) { r.MinPosition = forestall.Position{Timeline: 2, Offset: 1e9} }); !errors.Is(err, drivers.ErrOutdated) || !res.Position.Known() {
+		t.Errorf("restart behind a standby: %v, %v", res, err)
+	}
+	if _, err := a.try((*Driver).Restart, func(r *drivers.Ref) { r.MayWrite = func(context.Context) error { return forestall.ErrRefused } }); err == nil {
+		t.Error("promoted without a lease")
+	}
+	a.acknowledgesNone(a.write(1, 1))
+	a.do((*Driver).Restart)
+	a.hasAll(w)
+	waiting := a.blockedWrites(2)
+	b.do((*Driver).Restart)
+	a.acknowledges(waiting, 2)
+}
+
+func TestWaitingCommitsFailAtTimeoutAndShutdown(t *testing.T) {
+	a, b := newLab(t).pair()
+	halt := func(r *drivers.Ref) { r.Restarting = true }
+	if res := a.do((*Driver).Fence, halt); !res.Position.Known() {
+		t.Errorf("no clean shutdown: %s", res.Message)
+	}
+	a.promote()
+	b.crash()
+	w := a.blockedWrites(5)
+	a.expect("SELECT COUNT(*) FROM information_schema.processlist WHERE user = 'app' AND time > 11", "5") // the default timeout is 10 s
+	a.until("is healthy", func(o forestall.Observed) bool { return o.Ready && o.Commits })
+	a.do((*Driver).Fence, halt)
+	a.acknowledgesNone(w)
+}
+
+func TestOnlyMembersAcknowledge(t *testing.T) {
+	l := newLab(t)
+	a, b := l.pair()
+	c := l.node("c")
+	c.do((*Driver).Provision, with(a), func(r *drivers.Ref) { r.From = b.address })
+	b.mu.Lock() // its agent does not take part in its removal
+	a.waitFor(c)
+	c.sql("STOP REPLICA IO_THREAD")
+	w := a.blockedWrites(4)
+	b.mu.Unlock()
+	b.expect("SELECT COUNT(*) > 0 FROM app.t", "1")
+	if w.count.Load() > 0 {
+		t.Fatal("a former member acknowledged a commit")
+	}
+	a.waitFor(b) // it already has the waiting commits, so it does not acknowledge them itself
+	a.acknowledges(w, 4)
+
+	c.join(a)
+	c.sql("STOP REPLICA IO_THREAD", "SET GLOBAL "+pick("rpl_semi_sync_replica_enabled", "rpl_semi_sync_slave_enabled")+" = ON", "START REPLICA IO_THREAD")
+	a.until("reports the stranger", func(o forestall.Observed) bool { return o.Data.Waits == nil && len(o.Data.Unsynchronous) == 1 })
+	a.waitFor(b, c)
+	a.sql("SET GLOBAL " + pick("rpl_semi_sync_source_timeout", "rpl_semi_sync_master_timeout") + " = 1000")
+	a.until("reports the timeout", func(o forestall.Observed) bool {
+		return o.Data.Waits == nil && strings.Contains(fmt.Sprint(o.Data.Unsynchronous), "timeout")
+	})
+
+	if _, err := a.try(synchronize(2, b, c)); isMariaDB() {
+		contains(t, err, "MariaDB cannot wait for several")
+		a.waitFor(b)
+	} else {
+		must(t, err)
+	}
+	b.crash()
+	w = a.blockedWrites(2)
+	a.waitFor()
+	a.acknowledges(w, 2)
+}
+
+func TestBlockedPrimaryAdmitsStandbyWithoutAcknowledging(t *testing.T) {
+	l := newLab(t)
+	a, b := l.pair()
+	b.crash()
+	w := a.blockedWrites(6)
+	c := l.node("c")
+	c.join(a)
+	a.acknowledgesNone(w)
+	a.acknowledgesNone(a.write(1, 1))
+	a.waitFor(c)
+	a.acknowledges(a.write(1, 1), 1)
+	c.expect(allRows, a.sql(allRows))
+
+	a.sql("SET GLOBAL max_connections = 20")
+	c.crash()
+	a.acknowledgesNone(a.write(30, 1))
+	c.do((*Driver).Restart)
+	a.expect("SELECT @@read_only + 0", "0")
+	a.acknowledges(a.write(1, 1), 1)
+}
+
+func TestErrantTransactionIsNamedSavedAndRemoved(t *testing.T) {
+	a, b := newLab(t).pair()
+	errant := func(n *node) {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		n.sql(pick("SET GLOBAL super_read_only = OFF", "DO 0"), fmt.Sprintf("INSERT INTO app.t (id) VALUES (%d)", lastID.Add(1)))
+	}
+	errant(b)
+	b.until("names the GTID", func(o forestall.Observed) bool {
+		return !o.Ready && strings.Contains(o.ReadyWhy, b.sql(pick("SELECT @@server_uuid", "SELECT @@server_id"))) && o.Data.Received == a.Observe(t, a.ref).Data.Received
+	})
+	_, err := b.try((*Driver).Prepare)
+	contains(t, err, "errant")
+	w := a.write(2, 100)
+	if contains(t, b.join(a), "saved in"); len(b.discarded()) == 0 {
+		t.Error("the errant transaction was not saved")
+	}
+	a.acknowledges(w, 200)
+	b.expect(allRows, a.sql(allRows))
+
+	errant(b) // the only standby is still better than none
+	w = a.acknowledges(a.write(1, 5), 5)
+	a.crash()
+	b.promote()
+	b.hasAll(w)
+	a.join(b)
+	a.expect(allRows, b.sql(allRows))
+}
+
+func TestPromotionDropsIncompleteTransaction(t *testing.T) {
+	a, b := newLab(t).pair()
+	b.sql("STOP REPLICA SQL_THREAD")
+	w := a.acknowledges(a.write(1, 10), 10)
+	a.sql("INSERT INTO app.t SELECT -id, REPEAT('x', 100000) FROM app.t")
+	a.crash()
+	b.crash()
+	files, err := binlog.Files(filepath.Join(b.ref.Dir, "binlog", "relay"))
+	must(t, err)
+	last := files[len(files)-1]
+	must(t, os.Truncate(last.Path, last.Size-450000)) // as if the power had failed before the acknowledgment
+	b.promote()
+	b.hasAll(w)
+	b.expect("SELECT COUNT(*) FROM app.t", "10")
+}

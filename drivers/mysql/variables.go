@@ -1,0 +1,113 @@
+package mysql
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/forestall/forestall/internal/db/mysqllogin"
+	"github.com/forestall/forestall/internal/lazyregexp"
+)
+
+// setting is the wanted value of a global variable.
+type setting struct{ name, value string }
+
+// maxAckTimeout is the highest timeout, in milliseconds, after which a primary stops waiting for its standbys.
+const maxAckTimeout = "4294967295"
+
+var (
+	number       = lazyregexp.New(`^(-?\d+(?:\.\d+)?)([KMGTkmgt]?)$`)
+	variableName = lazyregexp.New(`^[a-z0-9_.]+$`)
+	formerTerms  = strings.NewReplacer("source", "master", "replica", "slave")
+)
+
+// setGlobal sets a variable to a value in the notation of option files.
+func (s *server) setGlobal(ctx context.Context, name, value string) error {
+	if !variableName.MatchString(name) {
+		return fmt.Errorf("invalid variable name %q", name)
+	}
+	switch m := number.FindStringSubmatch(value); {
+	case m != nil && m[2] != "":
+		value = fmt.Sprintf("%s << %d", m[1], 10*strings.Index(" KMGT", strings.ToUpper(m[2])))
+	case m == nil && !strings.EqualFold(value, "true") && !strings.EqualFold(value, "false"):
+		return s.exec(ctx, "SET GLOBAL "+name+" = ?", value)
+	}
+	return s.exec(ctx, "SET GLOBAL "+name+" = "+value)
+}
+
+// nameIn returns the server's name of a variable, or "" if it has none. MariaDB and MySQL's older
+// plugins use the former terms.
+func nameIn(current mysqllogin.Row, name string) string {
+	for _, candidate := range []string{name, formerTerms.Replace(name)} {
+		if _, ok := current[candidate]; ok {
+			return candidate
+		}
+	}
+	return ""
+}
+
+// ensure sets the variables that differ, in order. It skips those that this product does not have.
+func (s *server) ensure(ctx context.Context, settings ...setting) error {
+	current, err := s.variables(ctx)
+	for _, want := range settings {
+		if name := nameIn(current, want.name); err == nil && name != "" && current[name] != want.value {
+			err = s.setGlobal(ctx, name, want.value)
+		}
+	}
+	return err
+}
+
+// requiredSettings apply in every role. In strict mode, an errant transaction would keep MariaDB
+// from applying the acknowledged ones in its relay log.
+func requiredSettings() []setting {
+	return []setting{
+		{"sync_binlog", "1"},
+		{"innodb_flush_log_at_trx_commit", "1"},
+		{"binlog_error_action", "ABORT_SERVER"},
+		{"gtid_strict_mode", "OFF"},
+		{"rpl_semi_sync_replica_kill_conn_timeout", "1"},
+	}
+}
+
+// waitSettings make commits wait for k standbys, without a fallback.
+func waitSettings(k int) []setting {
+	return []setting{
+		{"rpl_semi_sync_source_timeout", maxAckTimeout},
+		{"rpl_semi_sync_source_wait_point", "AFTER_SYNC"},
+		{"rpl_semi_sync_source_wait_no_replica", "ON"},
+		{"rpl_semi_sync_source_wait_for_replica_count", strconv.Itoa(k)},
+		{"rpl_semi_sync_source_enabled", "ON"},
+	}
+}
+
+var (
+	noWait      = setting{"rpl_semi_sync_source_enabled", "OFF"}
+	adminWrites = setting{"super_read_only", "OFF"}
+)
+
+// enforceRole restores the settings that safety depends on. Any server but the primary is read-only.
+func (s *server) enforceRole(ctx context.Context) error {
+	if s.isPrimary() {
+		return s.ensure(ctx, requiredSettings()...)
+	}
+	// Once read_only is set, no commit waits, so the wait can be turned off. It would block the applier.
+	err := s.ensure(ctx, append(requiredSettings(), setting{"read_only", "ON"}, setting{"super_read_only", "ON"}, noWait,
+		setting{"server_id", strconv.FormatUint(uint64(s.r.ServerID), 10)})...)
+	if err != nil {
+		return err
+	}
+	if err := s.ensure(ctx, setting{scheduler, "OFF"}); err != nil && mysqllogin.Code(err) != mysqllogin.ReadOnlyServer { // it may be DISABLED
+		return err
+	}
+	return s.revokeBypass(ctx)
+}
+
+// asAdministrator runs steps that write to a server that may have super_read_only.
+func (s *server) asAdministrator(ctx context.Context, steps ...func(context.Context) error) error {
+	if err := s.ensure(ctx, adminWrites); err != nil {
+		return err
+	}
+	return errors.Join(inOrder(ctx, steps...), s.enforceRole(ctx))
+}

@@ -1,0 +1,96 @@
+package mysql
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/db/mysqllogin"
+	"github.com/forestall/forestall/probes"
+)
+
+// slowWrite is how long the probe's write may take before the probe looks for its cause.
+const slowWrite = 300 * time.Millisecond
+
+// maxStuckProbes keeps probes from using up the connections of a hung server.
+const maxStuckProbes = 4
+
+// failing holds the error codes that the writes of clients would get too.
+var failing = []uint16{3, 1021, 1026, 1030, 1034, 1036, 1114, 1180, 1598}
+
+// probeManaged is the default probe of the mysql driver. A primary must commit a write. That write is not
+// logged, so it does not wait for standbys. A standby must be replicating.
+func probeManaged(ctx context.Context, t probes.Target) (a probes.Answer, err error) {
+	password, err := mysqllogin.Password(t.Group.MySQL.PasswordFile)
+	if err != nil {
+		return a, probes.Unclear(err)
+	}
+	login := mysqllogin.Login{Address: t.Address, User: mysqllogin.User, Password: password, Dial: func(_ context.Context, network, address string) (net.Conn, error) {
+		return probes.Dial(ctx, network, address)
+	}}
+	a.Reason, err = checkRole(ctx, login)
+	if code := mysqllogin.Code(err); code != 0 && !busy[code] && !slices.Contains(failing, code) { // the probe's account or table has changed
+		return a, probes.Unclear(err)
+	}
+	return a, classify(err)
+}
+
+func checkRole(ctx context.Context, login mysqllogin.Login) (string, error) {
+	c, err := mysqllogin.Open(ctx, login)
+	if err != nil {
+		return "", err
+	}
+	defer c.Close()
+	server, err := c.Row(ctx, `SELECT @@read_only AS read_only, CONNECTION_ID() AS id, COUNT(*) AS stuck
+		FROM information_schema.processlist WHERE user = 'forestall' AND time > 5 AND (info LIKE 'INSERT%' OR info LIKE 'SHOW REPLICA%')`)
+	switch {
+	case err != nil:
+		return "", err
+	case server.Int("stuck") >= maxStuckProbes:
+		return "", probes.Failed(forestall.ProbeNoResponse, fmt.Errorf("%d earlier checks have been blocked for over 5s", server.Int("stuck")))
+	case !server.On("read_only"):
+		return write(ctx, c, login, server.Int("id"))
+	}
+	switch replica, err := c.ReplicaStatus(ctx); {
+	case err != nil:
+		return "", err
+	case replica == nil:
+		return "warning: the server is read-only; a query succeeded", nil
+	case !replica.On("replica_io_running") || !replica.On("replica_sql_running"):
+		return "", probes.Unclear(errors.New("the standby is not replicating; check the primary, the network and the standby's status"))
+	default:
+		return fmt.Sprintf("replicating, with %d bytes to apply", mysqllogin.Unapplied(replica)), nil
+	}
+}
+
+var errLocked = errors.New("a lock blocks writes")
+
+// write passes with a warning while a client holds a global lock, as some backups do.
+func write(ctx context.Context, c *mysqllogin.Conn, login mysqllogin.Login, session int64) (string, error) {
+	if err := c.Exec(ctx, "SET sql_log_bin = 0, lock_wait_timeout = 1, innodb_lock_wait_timeout = 1"); err != nil {
+		return "", err
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer time.AfterFunc(slowWrite, func() {
+		other, err := mysqllogin.Open(ctx, login)
+		if err != nil {
+			return
+		}
+		defer other.Close()
+		if row, _ := other.Row(ctx, "SELECT 1 FROM information_schema.processlist WHERE id = ? AND state LIKE 'Waiting for%lock'", session); row != nil {
+			cancel(errLocked)
+		}
+	}).Stop()
+	host, _ := os.Hostname()
+	err := c.Exec(ctx, mysqllogin.TestWrite, "probe from "+host)
+	if errors.Is(context.Cause(ctx), errLocked) {
+		return "warning: " + errLocked.Error() + "; a query succeeded", nil
+	}
+	return "committed a write", err
+}
