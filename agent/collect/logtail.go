@@ -172,6 +172,9 @@ func errorLine(b []byte) bool {
 		}
 		word := b[:i]
 		b = b[i:]
+		if len(b) > 0 && b[0] == ']' && (string(word) == "Note" || string(word) == "System") {
+			return false // levels of MySQL and MariaDB, which are ordinary words elsewhere
+		}
 		switch wordLevel(word) {
 		case notErrorLevel:
 			return false

@@ -121,6 +121,13 @@ func TestErrorLineUsesFirstLevelWord(t *testing.T) {
 		`WARN retrying after error`:                                  false,
 		``:                                                           false,
 		strings.Repeat("word ", 100) + "error":                       false,
+
+		`2026-01-02 12:00:00 9 [Warning] Aborted connection 9 (Got an error reading communication packets)`: false,
+		`2026-01-02T12:00:00Z 9 [Note] [MY-010914] [Server] Aborted connection 9 (Got an error reading)`:    false,
+		`2026-01-02 12:00:00 6 [Note] Error reading relay log event: slave SQL thread was killed`:           false,
+		`2026-01-02T12:00:00Z 5 [System] [MY-014002] [Repl] connected to source 'forestall@alert-db:3306'`:  false,
+		`2026-01-02T12:00:00Z 9 [ERROR] [MY-000035] [Server] Disk is full writing './binlog.000002'`:        true,
+		`System error 28`: true,
 	} {
 		if got := errorLine([]byte(text)); got != want {
 			t.Errorf("%v for %q", got, text)
