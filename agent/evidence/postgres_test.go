@@ -23,7 +23,6 @@ import (
 // databaseFixture samples a real server on a simulated clock. Between two samples, the test
 // applies one second's worth of load.
 type databaseFixture struct {
-	server  *pgtest.Server
 	collect *collect.Collector
 	detect  *evidence.Pipeline
 	target  collect.Target
@@ -36,11 +35,15 @@ type databaseFixture struct {
 func newDatabaseFixture(t *testing.T, s *pgtest.Server) *databaseFixture {
 	t.Helper()
 	spec := forestall.GroupSpec{ID: "orders", Kind: forestall.Database, Driver: "postgres", Postgres: &forestall.PostgresSpec{PasswordFile: s.PasswordFile}}.WithDefaults()
+	return sampleDatabase(t, spec, s.Dir, s.Address)
+}
+
+func sampleDatabase(t *testing.T, spec forestall.GroupSpec, dir, address string) *databaseFixture {
 	w := &databaseFixture{
-		server: s, collect: collect.New(collect.Config{}), detect: evidence.New(evidence.Config{Node: "east-1"}),
+		collect: collect.New(collect.Config{}), detect: evidence.New(evidence.Config{Node: "east-1"}),
 		at: time.Date(2026, 1, 2, 12, 0, 0, 0, time.UTC),
 		// A nonexistent PID keeps other activity on the test machine out of the samples.
-		target: collect.Target{Resource: "db-1", Spec: spec, PIDs: []int{1 << 30}, Dir: s.Dir, Address: s.Address},
+		target: collect.Target{Resource: "db-1", Spec: spec, PIDs: []int{1 << 30}, Dir: dir, Address: address},
 	}
 	t.Cleanup(w.collect.Close)
 	return w

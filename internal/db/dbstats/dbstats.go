@@ -31,6 +31,8 @@ func New(spec forestall.GroupSpec, address string) Source {
 	switch {
 	case spec.Postgres != nil:
 		return newDatabase(spec, address)
+	case spec.MySQL != nil:
+		return &mysql{mysqlAccount: mysqlAccount{address, spec.MySQL.PasswordFile}}
 	case spec.Redis != nil:
 		return &redis{address: address, passwordFile: spec.Redis.PasswordFile, tls: spec.Redis.TLS}
 	}
@@ -88,6 +90,19 @@ func space(dir string) (used, free float64, err error) {
 	var fs unix.Statfs_t
 	err = unix.Statfs(dir, &fs)
 	return float64(fs.Blocks-fs.Bfree) * float64(fs.Bsize), float64(fs.Bavail) * float64(fs.Bsize), err
+}
+
+// fileSystems is a set of device numbers.
+type fileSystems map[uint64]bool
+
+// add adds the file system of dir, and reports whether dir exists and its file system is new.
+func (f fileSystems) add(dir string) bool {
+	var st unix.Stat_t
+	if unix.Stat(dir, &st) != nil || f[uint64(st.Dev)] {
+		return false
+	}
+	f[uint64(st.Dev)] = true
+	return true
 }
 
 // floatCounter turns a cumulative statistic into a rate.

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"golang.org/x/sys/unix"
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/internal/db/pglogin"
@@ -286,9 +285,8 @@ const (
 
 // reportWALDisk adds the usage of pg_wal's file system, if it differs from that of the data.
 func reportWALDisk(data string, s *sink) {
-	var at, of unix.Stat_t
 	wal := filepath.Join(data, "pg_wal")
-	if unix.Stat(wal, &at) != nil || unix.Stat(data, &of) != nil || at.Dev == of.Dev {
+	if seen := (fileSystems{}); !seen.add(data) || !seen.add(wal) {
 		return
 	}
 	if used, free, err := space(wal); err == nil {

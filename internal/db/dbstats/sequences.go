@@ -243,7 +243,11 @@ func sequenceSubject(database, name string) string {
 }
 
 func newSequence(database string, row *sequenceRow) *sequence {
-	name := database + "." + row.Name
+	return &sequence{database: database, oid: row.OID, Sample: counterSample("sequence.", database+"."+row.Name, sequenceSubject(database, row.Name))}
+}
+
+// counterSample returns the sample of a sequence or an auto-increment column, without a value.
+func counterSample(prefix, name, subject string) Sample {
 	series := strings.Map(func(c rune) rune {
 		if c >= 'a' && c <= 'z' || c >= '0' && c <= '9' || c == '.' {
 			return c
@@ -253,9 +257,7 @@ func newSequence(database string, row *sequenceRow) *sequence {
 	if series != name { // keeps different sequences apart
 		series += fmt.Sprintf("_%08x", crc32.ChecksumIEEE([]byte(name)))
 	}
-	return &sequence{database: database, oid: row.OID, Sample: Sample{
-		Series: "sequence." + series, Subject: sequenceSubject(database, row.Name), Unit: "count", Role: roleUsage, Cause: forestall.CauseWorkload, Exact: true,
-	}}
+	return Sample{Series: prefix + series, Subject: subject, Unit: "count", Role: roleUsage, Cause: forestall.CauseWorkload, Exact: true}
 }
 
 func (q *sequence) observe(used, limit float64, source string, at time.Time, took time.Duration) {
@@ -273,13 +275,18 @@ func (q *sequence) observe(used, limit float64, source string, at time.Time, too
 	}
 }
 
-// choose selects the sequences to report. Sequences that are full but no longer used must not
-// displace one that is about to run out.
+// choose selects the sequences to report.
 func (s *sequences) choose() {
 	var all []*sequence
 	for _, db := range s.databases {
 		all = slices.AppendSeq(all, maps.Values(db.notable))
 	}
+	s.reported = mostUrgent(all)
+}
+
+// mostUrgent returns the fullest sequences and those that will run out first. Sequences that are
+// full but no longer used must not displace one that is about to run out. It overwrites all.
+func mostUrgent(all []*sequence) []*sequence {
 	slices.SortFunc(all, func(a, b *sequence) int {
 		return cmp.Or(cmp.Compare(b.Value/b.Limit, a.Value/a.Limit), cmp.Compare(a.Series, b.Series))
 	})
@@ -288,16 +295,20 @@ func (s *sequences) choose() {
 		slices.SortStableFunc(rest, func(a, b *sequence) int { return cmp.Compare(a.secondsLeft(), b.secondsLeft()) })
 		all = all[:reportedSequences+min(len(rest), reportedSequences)]
 	}
-	s.reported = slices.Clone(all)
+	return slices.Clone(all)
 }
 
-// report adds the selected sequences, and a summary of what the scan covers.
-func (s *sequences) report(role string, out *sink) {
-	for _, q := range s.reported {
+func reportSequences(all []*sequence, out *sink) {
+	for _, q := range all {
 		out.samples = append(out.samples, q.Sample)
 		out.note(q.Series, forestall.Watched, fmt.Sprintf("limit %.0f values (%s)", q.Limit, q.source))
 		q.Held = true
 	}
+}
+
+// report adds the selected sequences, and a summary of what the scan covers.
+func (s *sequences) report(role string, out *sink) {
+	reportSequences(s.reported, out)
 	var sum sequenceCount
 	scanned, failed, example := 0, 0, ""
 	for name, db := range s.databases {

@@ -1,0 +1,186 @@
+package dbstats
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/db/mysqllogin"
+)
+
+const (
+	seriesHistory = "undo.history"
+	// longTransaction is the age from which the oldest transaction is named.
+	longTransaction = 10 * time.Second
+)
+
+// None of these statements takes a lock of the binary log, which commits hold while they wait for
+// a standby or for disk space. SHOW BINARY LOGS and SHOW MASTER STATUS would.
+const (
+	// InnoDB reports the start of a transaction in the system's time zone. MySQL's shortest lock timeout is 1 s.
+	mysqlSessionSettings = `SET time_zone = 'SYSTEM' /*M! , lock_wait_timeout = 0 */ /*!80000 , lock_wait_timeout = 1, information_schema_stats_expiry = 0 */`
+	mysqlStatusQuery     = `SHOW GLOBAL STATUS WHERE variable_name IN ('Questions', 'Threads_connected', 'Innodb_history_list_length')`
+	mysqlServerQuery     = `SELECT @@max_connections AS max_connections, @@read_only AS read_only, @@innodb_max_purge_lag AS max_purge_lag,
+		@@datadir AS datadir, @@log_bin_basename AS binlog, @@relay_log_basename AS relay_log, @@binlog_expire_logs_seconds AS expiry
+		/*!80000 , (SELECT count FROM information_schema.innodb_metrics WHERE name = 'trx_rseg_history_len' AND status = 'enabled') AS history */`
+	mysqlOldestQuery = `SELECT trx_mysql_thread_id AS id, trx_started AS started, timestampdiff(SECOND, trx_started, now()) AS age
+		FROM information_schema.innodb_trx ORDER BY trx_started, trx_mysql_thread_id LIMIT 1`
+	mysqlStandbysQuery = `SELECT /*+ MAX_EXECUTION_TIME(100) */ resource, binlog FROM forestall.standby WHERE binlog <> '' ORDER BY resource`
+)
+
+// mysqlAccount is the monitoring account on one server.
+type mysqlAccount struct{ address, passwordFile string }
+
+func (a mysqlAccount) open(ctx context.Context) (*mysqllogin.Conn, error) {
+	password, err := mysqllogin.Password(a.passwordFile)
+	if err != nil {
+		return nil, err
+	}
+	conn, err := mysqllogin.Open(ctx, mysqllogin.Login{Address: a.address, User: mysqllogin.User, Password: password})
+	if err != nil {
+		return nil, err
+	}
+	if err := conn.Exec(ctx, mysqlSessionSettings); err != nil {
+		conn.Close()
+		return nil, err
+	}
+	return conn, nil
+}
+
+// mysql samples a MySQL or MariaDB server. It keeps its session, so that it still works at max_connections.
+type mysql struct {
+	mysqlAccount
+	conn    *mysqllogin.Conn
+	retry   retry
+	columns autoIncrements
+
+	last    mysqlState // of the latest successful query
+	fresh   bool       // the latest query succeeded
+	at      time.Time
+	queries floatCounter
+	applier applier
+}
+
+// mysqlState holds the results of the queries.
+type mysqlState struct {
+	server, status  mysqllogin.Row
+	oldest, replica mysqllogin.Row // nil without a transaction, or without a source
+	standbys        []mysqllogin.Row
+	standbysErr     error
+}
+
+func (s *mysqlState) isStandby() bool { return s.replica != nil && s.server.On("read_only") }
+
+// Matches implements Source.
+func (m *mysql) Matches(spec forestall.GroupSpec, address string) bool {
+	return spec.MySQL != nil && m.mysqlAccount == mysqlAccount{address, spec.MySQL.PasswordFile}
+}
+
+// Close implements Source.
+func (m *mysql) Close() {
+	m.disconnect()
+	m.columns.reset()
+}
+
+func (m *mysql) disconnect() {
+	if m.conn != nil {
+		m.conn.Close()
+		m.conn = nil
+	}
+}
+
+// Query implements Source.
+func (m *mysql) Query(ctx context.Context, now time.Time) error {
+	m.fresh = false
+	return m.retry.attempt(ctx, now, m.address, func(ctx context.Context) error {
+		s, err := m.queryState(ctx)
+		if err != nil {
+			m.disconnect()
+			return err
+		}
+		if m.last, m.fresh, m.at = s, true, now; s.isStandby() {
+			m.columns.reset()
+		} else {
+			m.applier = applier{}
+			m.columns.advance(ctx, now, m.mysqlAccount, s.server.Int("max_connections")-s.status.Int("threads_connected"))
+		}
+		return nil
+	})
+}
+
+func (m *mysql) queryState(ctx context.Context) (s mysqlState, err error) {
+	if m.conn == nil {
+		if m.conn, err = m.open(ctx); err != nil {
+			return s, err
+		}
+	}
+	if s.server, err = m.conn.Row(ctx, mysqlServerQuery); err != nil {
+		return s, err
+	}
+	if s.status, err = m.conn.Values(ctx, mysqlStatusQuery); err != nil {
+		return s, err
+	}
+	if s.oldest, err = m.conn.Row(ctx, mysqlOldestQuery); err != nil {
+		return s, err
+	}
+	if s.replica, err = m.conn.ReplicaStatus(ctx); err != nil || s.isStandby() {
+		return s, err
+	}
+	if s.standbys, err = m.conn.Query(ctx, mysqlStandbysQuery); mysqllogin.Code(err) != 0 { // the table is missing or locked
+		s.standbysErr, err = err, nil
+	}
+	return s, err
+}
+
+// Report implements Source.
+func (m *mysql) Report(spec forestall.GroupSpec, dir string) Report {
+	var s sink
+	m.last.reportDisks(dir, &s) // a server with a full disk may not respond
+	if !m.fresh {
+		return Report{s.samples, s.watched}
+	}
+	if rate, ok := m.queries.rate(float64(m.last.status.Int("questions")), m.at); ok {
+		s.add("queries.rate", rate, 0, "per_second", roleRequests)
+	}
+	limit := m.last.server.Int("max_connections")
+	s.withCause(forestall.CauseWorkload).add(seriesClients, float64(m.last.status.Int("threads_connected")), float64(limit), "count", roleUsage)
+	s.note(seriesClients, forestall.Watched, fmt.Sprintf("limit %d (max_connections)", limit))
+	m.last.reportHistory(&s)
+	switch {
+	case !m.last.isStandby():
+		m.columns.report(&s)
+		m.last.reportRetention(spec.MySQL.MaxRetainedBinlog, m.at, &s)
+	case spec.Delayed():
+		s.note(seriesApplyTime, forestall.NotWatched, "the lag of a delayed standby is intended")
+	default:
+		m.applier.report(m.last.replica, spec.MySQL.MaxLag, m.at, &s)
+	}
+	return Report{s.samples, s.watched}
+}
+
+// reportHistory adds the number of transactions whose undo logs InnoDB has not purged, and the age
+// of the oldest open transaction, which usually prevents the purge.
+func (s *mysqlState) reportHistory(out *sink) {
+	age := float64(max(0, s.oldest.Int("age")))
+	out.withCause(forestall.CauseWorkload).add("transactions.oldest", age, 0, "seconds", "")
+	if s.server["history"] == "" && s.status["innodb_history_list_length"] == "" {
+		out.note(seriesHistory, forestall.NotWatched, "the counter is disabled; set innodb_monitor_enable to trx_rseg_history_len")
+		return
+	}
+	history := Sample{
+		Series: seriesHistory, Subject: "InnoDB history list", Unit: "count", Role: roleUsage, Cause: forestall.CauseWorkload,
+		Value: float64(cmp.Or(s.server.Int("history"), s.status.Int("innodb_history_list_length"))), Limit: float64(s.server.Int("max_purge_lag")),
+	}
+	detail := "compared with its baseline, because innodb_max_purge_lag sets no limit"
+	if history.Limit > 0 {
+		detail = fmt.Sprintf("limit %.0f (innodb_max_purge_lag)", history.Limit)
+	}
+	if age >= longTransaction.Seconds() {
+		oldest := fmt.Sprintf("oldest transaction: connection %s, since %s", s.oldest["id"], s.oldest["started"])
+		history.Subject, detail = history.Subject+" ("+oldest+")", detail+"; "+oldest
+	}
+	out.samples = append(out.samples, history)
+	out.note(seriesHistory, forestall.Watched, detail)
+}
