@@ -21,7 +21,7 @@ import (
 const workloads = `
 n=$1 pg=$(ls -d /usr/lib/postgresql/*/bin | tail -1)
 unit() { printf '[Service]\nType=%s\nUser=%s\nExecStart=%s\n' "$2" "$3" "$4" >/etc/systemd/system/$1.service; systemctl start $1; }
-site() { echo "pid /run/$1.pid; events {} http { server { listen $2; } }" >/etc/$1.conf; unit $1 forking root "${3:-/usr/sbin/nginx} -c /etc/$1.conf"; }
+site() { echo "pid /run/$1.pid; events {} http { server { listen $2; } }" >/etc/$1.conf; unit $1 forking root "/usr/sbin/nginx -c /etc/$1.conf"; }
 ip route add default via 10.0.$n.1
 mkdir /var/{log,lib}/nginx
 systemctl start nginx
@@ -32,8 +32,6 @@ install -d -m 700 -o postgres /var/lib/pg /run/postgresql
 if [ $n = 1 ]; then
 	setpriv --reuid postgres $pg/initdb --no-sync -A trust /var/lib/pg
 	echo 'host replication all all trust' >>/var/lib/pg/pg_hba.conf
-	cp /usr/sbin/nginx /usr/local/bin/mysqld
-	site mysql 3306 /usr/local/bin/mysqld
 	echo 'pid /run/job.pid; events {} http { server { listen 83; } }' >/etc/job.conf
 	systemd-run --unit job --service-type forking nginx -c /etc/job.conf
 else
@@ -93,7 +91,6 @@ func TestDiscoverAndObserveNginxPostgresAndRedis(t *testing.T) {
 # redis redis-server h2 redis-h2-6380
 # systemd admin.service h1,h2 admin
 # systemd job.service h1 job
-# systemd mysql.service h1 skipped: MySQL blocks .*
 # systemd nginx.service h1,h2 nginx
 # systemd private.service h1 private
 # systemd private.service h2 skipped: .* does not allow the unit .*

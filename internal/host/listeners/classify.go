@@ -25,6 +25,11 @@ var (
 const (
 	sentinelPort     = 26379
 	clusterBusOffset = 10000 // of a Redis Cluster node's second port
+
+	galeraPort           = 4567
+	mysqlXPort           = 33060
+	groupReplicationPort = 33061
+	mysqlAdminPort       = 33062
 )
 
 // Find returns the host's databases and listening units. self holds the IPs of the node's address.
@@ -36,12 +41,12 @@ func Find(self []netip.Addr) (r discovered.Report, err error) {
 	if len(hidden) > 0 && os.Geteuid() != 0 {
 		r.Warnings = append(r.Warnings, fmt.Sprintf("the agent cannot see the processes that listen on ports %v; run it as root", hidden))
 	}
-	units, mysql := map[string][]netip.AddrPort{}, map[string]bool{}
+	units := map[string][]netip.AddrPort{}
 	excluded := map[string]bool{"": true, unitOf(readProc(os.Getpid(), "cgroup")): true}
 	for _, p := range all {
 		switch kind := p.database(); {
 		case kind != "":
-			f := finding(kind, cmp.Or(p.unit, p.program), p.addresses, self)
+			f := finding(kind, cmp.Or(p.unit, p.program), p.clientAddresses(), self)
 			if plumbing.MatchString(f.Name) {
 				f.Name = p.program
 			}
@@ -51,14 +56,10 @@ func Find(self []netip.Addr) (r discovered.Report, err error) {
 			r.Findings, excluded[p.unit] = append(r.Findings, f), true
 		case !strings.HasPrefix(p.program, "forestall"):
 			units[p.unit] = append(units[p.unit], p.addresses...)
-			mysql[p.unit] = mysql[p.unit] || p.program == "mysqld" || p.program == "mariadbd"
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(units)) {
 		f := finding(discovered.Unit, name, units[name], self)
-		if mysql[name] {
-			f.Skipped = "MySQL blocks hosts that connect without logging in; write a spec with a mysql probe, a user and a password file"
-		}
 		if !excluded[name] && !plumbing.MatchString(name) && (!f.IP.IsLoopback() || !localPlumbing.MatchString(name)) {
 			r.Findings = append(r.Findings, f)
 		}
@@ -71,6 +72,8 @@ func (p process) database() string {
 	switch p.program {
 	case "postgres", "postmaster":
 		return discovered.Postgres
+	case "mysqld", "mariadbd":
+		return discovered.MySQL
 	case "redis-server", "valkey-server":
 		if !slices.Contains(portsOf(p.addresses), sentinelPort) {
 			return discovered.Redis
@@ -79,8 +82,22 @@ func (p process) database() string {
 	return ""
 }
 
+// clientAddresses leaves out a MySQL server's other ports. They can be more reachable than the
+// one for clients, because bind_address does not apply to them.
+func (p process) clientAddresses() []netip.AddrPort {
+	if p.database() != discovered.MySQL {
+		return p.addresses
+	}
+	ports, port := portsOf(p.addresses), discovered.DefaultPort(discovered.MySQL)
+	if !slices.Contains(ports, port) {
+		others := []int{galeraPort, mysqlXPort, groupReplicationPort, mysqlAdminPort}
+		port = ports[max(0, slices.IndexFunc(ports, func(n int) bool { return !slices.Contains(others, n) }))]
+	}
+	return slices.DeleteFunc(slices.Clone(p.addresses), func(a netip.AddrPort) bool { return int(a.Port()) != port })
+}
+
 // replica reports whether a database is evidently a replica. PostgreSQL has a signal file in its
-// working directory. Redis has an outgoing connection, which outside a cluster leads to its primary.
+// working directory. The others have an outgoing connection, which outside a cluster leads to the primary.
 func (p process) replica(f discovered.Finding) (bool, error) {
 	if f.Type == discovered.Postgres {
 		return slices.ContainsFunc([]string{"standby.signal", "recovery.conf"}, func(name string) bool {
@@ -88,7 +105,11 @@ func (p process) replica(f discovered.Finding) (bool, error) {
 			return err == nil
 		}), nil
 	}
-	if slices.Contains(f.Ports, f.Port+clusterBusOffset) {
+	ports, clusterPorts := portsOf(p.addresses), []int{f.Port + clusterBusOffset}
+	if f.Type == discovered.MySQL {
+		clusterPorts = []int{galeraPort, groupReplicationPort}
+	}
+	if slices.ContainsFunc(ports, func(port int) bool { return slices.Contains(clusterPorts, port) }) {
 		return false, nil
 	}
 	open := procset.Sockets{}
@@ -97,7 +118,7 @@ func (p process) replica(f discovered.Finding) (bool, error) {
 	}
 	outgoing := false
 	err := procset.EachTCP(func(s procset.TCPSocket) bool {
-		outgoing = outgoing || open[s.Name] && !slices.Contains(f.Ports, int(s.Local.Port()))
+		outgoing = outgoing || open[s.Name] && !slices.Contains(ports, int(s.Local.Port()))
 		return !outgoing
 	})
 	return outgoing, err

@@ -14,10 +14,22 @@ import (
 // The types of workload.
 const (
 	Postgres = "postgres"
+	MySQL    = "mysql" // or MariaDB
 	Redis    = "redis"
 	Unit     = "systemd"
 	Domain   = "libvirt"
 )
+
+// The account with which a MySQL server is observed. The operator creates it.
+const (
+	probeUser         = "forestall_probe"
+	probePasswordFile = "/etc/forestall/mysql-probe.password"
+)
+
+var defaultPorts = map[string]int{Postgres: 5432, MySQL: 3306, Redis: 6379}
+
+// DefaultPort returns the usual port of a type of database, or 0 for other types.
+func DefaultPort(kind string) int { return defaultPorts[kind] }
 
 // Report is the result of a task with forestall.VerbDiscover and no spec.
 type Report struct {
@@ -42,8 +54,8 @@ type Finding struct {
 	Node forestall.Node `json:"-"`
 }
 
-// Database reports whether f is a PostgreSQL or Redis server.
-func (f Finding) Database() bool { return f.Type == Postgres || f.Type == Redis }
+// Database reports whether f is a database server.
+func (f Finding) Database() bool { return DefaultPort(f.Type) != 0 }
 
 // Address returns the host:port to probe.
 func (f Finding) Address() string {
@@ -73,6 +85,9 @@ func Spec(id forestall.GroupID, members ...Finding) forestall.GroupSpec {
 	switch first.Type {
 	case Postgres, Redis:
 		spec.Kind = forestall.Database
+	case MySQL: // the default TCP probe would get the nodes blocked after max_connect_errors
+		spec.Kind = forestall.Database
+		spec.Probes = []forestall.ProbeSpec{{Name: "login", Type: "mysql", Options: map[string]string{"user": probeUser, "password_file": probePasswordFile}}}
 	case Domain:
 		spec.Kind = forestall.VM
 	case Unit:

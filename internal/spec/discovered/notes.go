@@ -14,11 +14,17 @@ func Notes(id forestall.GroupID, members ...Finding) (notes []string) {
 			notes = append(notes, note)
 		}
 	}
+	if members[0].Type == MySQL {
+		add("Before you apply this, run CREATE USER %s IDENTIFIED BY 'PASSWORD' on the primary, and write the password to %s on each node.", probeUser, probePasswordFile)
+		add("The account needs no privileges. Keep the probe: the server blocks hosts that connect without logging in.")
+	}
 	switch f := members[0]; {
 	case f.Replica:
 		add("This server is a replica. For failover, release this group and list the server under %s.adopt_replicas in its primary's group.", f.Type)
 	case f.Type == Postgres:
 		add("Observing needs no password. Failover needs driver postgres, a database role and a password file; start with forestall preflight postgres on %s.", f.Node.ID)
+	case f.Type == MySQL:
+		add("Failover needs driver mysql; start with forestall preflight mysql on %s.", f.Node.ID)
 	case f.Type == Redis:
 		add("Observing needs no password. Failover needs driver redis, a Redis user and a password file; see forestall preflight redis --help.")
 	case f.Type == Domain:

@@ -103,7 +103,7 @@ func groupName(f discovered.Finding) string {
 	if f.Replica {
 		name += "-replica"
 	}
-	if name += "-" + string(f.Node.ID); f.Port != 5432 && f.Port != 6379 {
+	if name += "-" + string(f.Node.ID); f.Port != discovered.DefaultPort(f.Type) {
 		name += "-" + strconv.Itoa(f.Port)
 	}
 	return name

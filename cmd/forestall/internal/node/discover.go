@@ -18,7 +18,7 @@ import (
 func DiscoverCommand(env *cli.Env) *cobra.Command {
 	return &cobra.Command{
 		Use: "discover [NODE...]", Short: "Find running databases, services and VMs, and print specs that observe them", Args: cobra.ArbitraryArgs,
-		Long: "Lists the PostgreSQL and Redis servers, listening systemd units and libvirt domains on the given nodes, or on all.\n" +
+		Long: "Lists the PostgreSQL, MySQL, MariaDB and Redis servers, listening systemd units and libvirt domains on the given nodes, or on all.\n" +
 			"It changes nothing. The output is a file for forestall group apply, whose groups have autonomy observe.",
 		Example: "  forestall discover\n  forestall discover web-1 web-2 > groups.yaml",
 		RunE: func(cmd *cobra.Command, nodes []string) error {
@@ -41,7 +41,7 @@ func DiscoverCommand(env *cli.Env) *cobra.Command {
 func drawDiscovered(out io.Writer, workloads []*forestallpb.Workload) {
 	comment := func(text string) { fmt.Fprintln(out, "#", format.EscapeControls(text, "")) }
 	if len(workloads) == 0 {
-		comment("No PostgreSQL or Redis server, listening systemd unit or libvirt domain was found.")
+		comment("No database server, listening systemd unit or libvirt domain was found.")
 		return
 	}
 	var rows [][]string
