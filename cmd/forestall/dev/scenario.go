@@ -359,7 +359,7 @@ func (r *runner) untilSettled(ctx context.Context, limit time.Duration, l *Life)
 				standby = res
 			}
 		}
-		waited := l.spec.Postgres == nil || l.spec.Postgres.Sync == 0 || g.Group.GetSync().GetHeld().GetK() > 0
+		waited := l.spec.Capabilities().Sync.Standbys == 0 || g.Group.GetSync().GetHeld().GetK() > 0
 		if active != nil && (standby != nil || !floor) && waited && len(g.Group.Route.GetEndpoints()) > 0 && g.Group.Operation == "" {
 			l.source, l.sourceID, l.node = active.Address, active.Id, r.c.dataDir(active.Node)
 			return true, nil

@@ -46,7 +46,7 @@ func releaseCommand(env *cli.Env) *cobra.Command {
 	var dry, stopStandbys, asIs, detach bool
 	c := &cobra.Command{
 		Use: "release GROUP", Short: "Stop managing a group and leave its resources running",
-		Long: "Nothing is restarted. The routers stop listening on the group's address, which ends the sessions that use it; other\nsessions continue. A PostgreSQL primary no longer waits for standbys, and your own tools can start it as a primary again.\n\n" +
+		Long: "Nothing is restarted. The routers stop listening on the group's address, which ends the sessions that use it; other\nsessions continue. A PostgreSQL or MySQL primary no longer waits for standbys, and your own tools can start it as a primary again.\n\n" +
 			"Standbys keep running too, and you must drop their replication slots when you remove them. With --stop-standbys,\nForestall removes them first. Use --as-is if an agent is permanently gone: the group is deleted immediately, and\nForestall's changes to its servers remain.",
 		Example: "  forestall group release orders --dry-run\n  forestall group release orders --stop-standbys", Args: cobra.ExactArgs(1),
 	}

@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
@@ -141,7 +142,7 @@ func tolerance(g *forestallpb.Group) string {
 // group replicates synchronously.
 func syncStatus(g *forestallpb.Group) string {
 	s := g.GetSync()
-	if g.GetSpec().GetPostgres().GetSync() == 0 {
+	if spec, err := convert.Record[forestall.GroupSpec](g.GetSpec()); err != nil || spec.Capabilities().Sync.Standbys == 0 {
 		return ""
 	}
 	describe := func(l *forestallpb.Synchrony) string {
