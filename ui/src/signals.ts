@@ -3,6 +3,7 @@ import { label } from "./format";
 const names = new Map(
   Object.entries({
     score: "Failure Score",
+    "binlog.retention": "Binary logs retained for a standby",
     "connections.blocked": "Blocked connections",
     "connections.used": "Connections",
     cpu: "CPU use",
@@ -10,10 +11,14 @@ const names = new Map(
     "cpu.withheld": "CPU throttling",
     disk: "Disk space",
     "disk.used": "Disk space",
+    "disk.binlog_used": "Disk space for binary logs",
+    "disk.data_used": "Disk space for data",
+    "disk.relay_log_used": "Disk space for relay logs",
     "disk.held_by_slots": "Disk space held by replication slots",
     "errors.rate": "Error rate",
     "files.open": "Open files",
     "inodes.used": "Inodes",
+    "lag.apply_time": "Time to apply the relay log",
     "memory.cgroup": "Memory (cgroup)",
     "memory.data": "Memory (data segment)",
     "memory.heap": "Heap memory",
@@ -27,6 +32,7 @@ const names = new Map(
     "stall.cpu": "CPU pressure",
     "stall.io": "I/O pressure",
     "stall.memory": "Memory pressure",
+    "undo.history": "InnoDB history list",
   }),
 );
 
@@ -40,6 +46,7 @@ const detectors = new Map([
 function seriesName(series: string): string {
   const [first, second, ...rest] = series.split(".");
   if (first === "probe" && second) return [`Probe "${second}"`, ...rest].join(" ");
+  if (first === "auto_increment" && rest.length > 0) return `Auto-increment column ${[second, ...rest].join(".")}`;
   if (first === "host" && second) return `${seriesName([second, ...rest].join("."))} on the host`;
   return (
     names.get(series) ??

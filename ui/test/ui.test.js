@@ -7,6 +7,7 @@ import { parse, stringify } from "yaml";
 import { desktop, phone, startJourney } from "./browser.js";
 import { bin, run, startCluster, until } from "./cluster.js";
 import { browseFleet } from "./fleet.js";
+import { reviewMySQLGroup } from "./mysql.js";
 import { browseManyGroups } from "./overview.js";
 import { freeAddress, reserve } from "./ports.js";
 import { scaleAndStopService } from "./service.js";
@@ -61,6 +62,8 @@ test("web UI against a real cluster", async (t) => {
     await capture("forecast-empty");
     await visit("Overview");
   });
+
+  await step("the form describes a synchronous MySQL group", () => reviewMySQLGroup({ ...ui, page }));
 
   await step("a group is created by form, with errors at the field", async () => {
     await button("New group").click();

@@ -47,8 +47,9 @@ export function startFixes(group: string | undefined, kind = ""): Fix[] {
 
 /** The fixes for a guard that blocks an operation, whose kind may be unknown. */
 export function guardFixes(guard: string | undefined, group: Message<"Group">, kind = ""): Fix[] {
-  const { id, policy, postgres, libvirt, external, systemd, writer_policy } = group.spec ?? {};
+  const { id, driver, policy, postgres, mysql, libvirt, external, systemd, writer_policy } = group.spec ?? {};
   const edit = (field: string, label: string) => editor(id, field, label);
+  const replication = postgres ?? mysql;
   const singleVM = libvirt && writer_policy !== "multi";
   const members = external ? "external.endpoints" : systemd && "systemd.units";
   const rules = members ? edit(members, "Edit the members") : edit("standbys", "Edit the standby rules");
@@ -61,10 +62,10 @@ export function guardFixes(guard: string | undefined, group: Message<"Group">, k
     case "lease-proof":
       return [failoverAutonomy];
     case "acknowledged-writes":
-      if (!postgres) return [failoverAutonomy];
-      return postgres.sync ? [addStandby(id)] : [edit("postgres.sync", "Require a synchronous standby")];
+      if (!replication) return [failoverAutonomy];
+      return replication.sync ? [addStandby(id)] : [edit(`${driver}.sync`, "Require a synchronous standby")];
     case "synchrony":
-      return [addStandby(id), edit("postgres.sync_policy", "Change the sync policy")];
+      return [addStandby(id), edit(`${driver}.sync_policy`, "Change the sync policy")];
     case "destination":
     case "destination-ready":
     case "destination-healthier":
@@ -150,8 +151,6 @@ export function alertFixes({ name, group, node, subject }: Message<"Alert">): Fi
       return startFixes(group, "failback");
     case "NoStandbyReady":
       return [addStandby(group)];
-    case "WritesWait":
-      return [addStandby(group), editor(group, "postgres.sync_policy", "Change the sync policy")];
     case "PredictionBlocked":
       return [drill(group)];
     case "ConfigRejected":

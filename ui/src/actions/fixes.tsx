@@ -19,7 +19,13 @@ function Fixes({ fixes }: { fixes: Fix[] }) {
   );
 }
 
-export const AlertFix = ({ alert }: { alert: Message<"Alert"> }) => <Fixes fixes={alertFixes(alert)} />;
+/** The fixes for WritesWait depend on the group's driver. */
+export const AlertFix = ({ alert }: { alert: Message<"Alert"> }) =>
+  alert.name === "WritesWait" && alert.group ? (
+    <FailoverFix id={alert.group} guard="synchrony" />
+  ) : (
+    <Fixes fixes={alertFixes(alert)} />
+  );
 
 export const ProtectionFix = ({ group, level }: { group?: string; level?: Message<"ProtectionLevel"> }) =>
   group && level?.guard && <FailoverFix id={group} guard={level.guard} />;

@@ -8,9 +8,11 @@ import { CheckField, DraftContext, LinesField, ListField, read, SelectField, Tex
 import { ExternalFields, SystemdFields } from "./MemberFields";
 import { LibvirtFields } from "./LibvirtFields";
 import { MetricsFields } from "./MetricsFields";
+import { MySQLFields } from "./MySQLFields";
 import { RedisFields } from "./RedisFields";
 import { ReadFields } from "./ReadFields";
 import { RoutingFields } from "./RoutingFields";
+import { SyncFields } from "./SyncFields";
 import { HostFields, StandbyOptionFields } from "./TopologyFields";
 
 const Row = ({ children }: { children: ReactNode }) => <div className="tiles fields">{children}</div>;
@@ -63,19 +65,7 @@ const driverFields: Record<string, ReactNode> = {
       />
       <TextField field="postgres.bin_dir" label="PostgreSQL programs" help="The directory that contains initdb." />
       <TextField field="postgres.port" label="Port" numeric help="Default: a free port." />
-      <TextField
-        field="postgres.sync"
-        label="Synchronous standbys"
-        numeric
-        placeholder={0}
-        help="With 0, a failover can lose writes."
-      />
-      <TextField
-        field="postgres.sync_policy"
-        label="While standbys are missing"
-        placeholder="strict"
-        help="strict blocks commits. For two hosts, use degrade_after 5s."
-      />
+      <SyncFields driver="postgres" />
       <TextField
         field="postgres.pgbackrest.stanza"
         label="pgBackRest stanza"
@@ -100,6 +90,7 @@ const driverFields: Record<string, ReactNode> = {
       />
     </Row>
   ),
+  mysql: <MySQLFields />,
   redis: <RedisFields />,
 };
 
@@ -109,7 +100,7 @@ export function GroupForm({ exists }: { exists: boolean }) {
   const environments = useEnvironments().data?.environments?.map((e) => e.id ?? "") ?? [];
   const away = environments.filter((id) => id !== read(document, "home"));
   const driver = read(document, "driver");
-  const holdsData = !!drivers.find((d) => d.driver === driver)?.holds_data;
+  const { holds_data: holdsData = false, synchronous = false } = drivers.find((d) => d.driver === driver) ?? {};
   const changeDriver = (name: string) =>
     edit((next) => {
       const chosen = drivers.find((d) => d.driver === name);
@@ -129,6 +120,7 @@ export function GroupForm({ exists }: { exists: boolean }) {
       write(next, `${probe}.type`, type);
       write(next, `${probe}.http`, type === "http" ? { path: "/" } : undefined);
       write(next, `${probe}.command`, undefined);
+      if (read(document, `${probe}.options.user`)) write(next, `${probe}.options`, undefined);
     });
   return (
     <>
@@ -188,7 +180,7 @@ export function GroupForm({ exists }: { exists: boolean }) {
             options={["disable", "require", "verify-ca", "verify-full"]}
             placeholder="automatic"
           />
-          {driver === "postgres" || driver === "redis" ? <ReadFields /> : <RoutingFields />}
+          {["postgres", "mysql", "redis"].includes(driver) ? <ReadFields /> : <RoutingFields />}
         </Row>
       </Panel>
       <Panel title="Probes">
@@ -200,12 +192,18 @@ export function GroupForm({ exists }: { exists: boolean }) {
               <SelectField
                 field={`${probe}.type`}
                 label="Type"
-                options={["http", "tcp", "postgres", "redis", "grpc", "exec"]}
+                options={["http", "tcp", "postgres", "mysql", "redis", "grpc", "exec"]}
                 onChange={(type) => changeProbe(probe, type)}
               />
               {read(document, `${probe}.type`) === "http" && <TextField field={`${probe}.http.path`} label="Path" />}
               {read(document, `${probe}.type`) === "exec" && (
                 <CommandField field={`${probe}.command`} label="Probe command" help="One argument per line." />
+              )}
+              {read(document, `${probe}.type`) === "mysql" && (
+                <>
+                  <TextField field={`${probe}.options.user`} label="Probe user" />
+                  <TextField field={`${probe}.options.password_file`} label="Probe password file" />
+                </>
               )}
               <TextField field={`${probe}.interval`} label="Interval" placeholder="1s" />
               <TextField field={`${probe}.timeout`} label="Timeout" placeholder="1s" />
@@ -260,7 +258,7 @@ export function GroupForm({ exists }: { exists: boolean }) {
                     help="Default: the environment's."
                   />
                 </Row>
-                <StandbyOptionFields rule={rule} holdsData={holdsData} />
+                <StandbyOptionFields rule={rule} holdsData={holdsData} synchronous={synchronous} />
               </Stack>
             )}
           </ListField>

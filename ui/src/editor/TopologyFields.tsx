@@ -39,8 +39,16 @@ export function HostFields({ field }: { field: string }) {
   );
 }
 
-export function StandbyOptionFields({ rule, holdsData }: { rule: string; holdsData: boolean }) {
-  const postgres = read(use(DraftContext).document, "driver") === "postgres";
+export function StandbyOptionFields({
+  rule,
+  holdsData,
+  synchronous,
+}: {
+  rule: string;
+  holdsData: boolean;
+  synchronous: boolean;
+}) {
+  const canDelay = ["postgres", "mysql"].includes(read(use(DraftContext).document, "driver"));
   return (
     <>
       <div className="tiles fields">
@@ -52,10 +60,10 @@ export function StandbyOptionFields({ rule, holdsData }: { rule: string; holdsDa
           placeholder={0}
           help="The highest is preferred."
         />
-        {postgres && <TextField field={`${rule}.delay`} label="Replay delay" placeholder="none" help="Such as 1h." />}
+        {canDelay && <TextField field={`${rule}.delay`} label="Replay delay" placeholder="none" help="Such as 1h." />}
       </div>
       {holdsData && <CheckField field={`${rule}.no_promotion`} label="Never promote these standbys" />}
-      {postgres && <CheckField field={`${rule}.no_sync`} label="Commits never wait for these standbys" />}
+      {synchronous && <CheckField field={`${rule}.no_sync`} label="Commits never wait for these standbys" />}
     </>
   );
 }
