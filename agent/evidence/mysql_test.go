@@ -17,7 +17,7 @@ import (
 func newMySQLFixture(t *testing.T, s *mysqltest.Server) *databaseFixture {
 	spec := forestall.GroupSpec{ID: "orders", Kind: forestall.Database, Driver: "mysql", MySQL: &forestall.MySQLSpec{PasswordFile: s.PasswordFile}}.WithDefaults()
 	w := sampleDatabase(t, spec, s.Dir, s.Address)
-	w.target.Log, w.at = s.Log, time.Now().Add(time.Hour) // later than the times of the binary logs
+	w.target.Log = s.Log
 	return w
 }
 
@@ -33,7 +33,7 @@ func (w *databaseFixture) await(t *testing.T, series string) {
 
 func TestMySQLScoreRisesOnlyBeforeLimits(t *testing.T) {
 	logs := testdisk.Mount(t, filepath.Join(t.TempDir(), "logs"), 128)
-	s := mysqltest.New(t, "--log-bin="+logs.Dir+"/binlog", "--max-connections=60", "--binlog-expire-logs-seconds=0", "--loose-log-error-verbosity=3")
+	s := mysqltest.New(t, "--log-bin="+logs.Dir+"/binlog", "--max-connections=60", "--loose-log-error-verbosity=3")
 	s.SQL(t, "CREATE TABLE app.t (id int AUTO_INCREMENT KEY, n int, b longblob)", "INSERT INTO app.t VALUES (1, 0, ''), (2, 0, '')",
 		"CREATE TABLE forestall.standby (resource text, binlog text)", "INSERT INTO forestall.standby VALUES ('db-2', 'binlog.000001')")
 	update := func(t *testing.T, times int) {

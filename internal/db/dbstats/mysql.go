@@ -151,7 +151,7 @@ func (m *mysql) Report(spec forestall.GroupSpec, dir string) Report {
 	switch {
 	case !m.last.isStandby():
 		m.columns.report(&s)
-		m.last.reportRetention(spec.MySQL.MaxRetainedBinlog, m.at, &s)
+		m.last.reportRetention(spec.MySQL.MaxRetainedBinlog, &s)
 	case spec.Delayed():
 		s.note(seriesApplyTime, forestall.NotWatched, "the lag of a delayed standby is intended")
 	default:

@@ -16,8 +16,6 @@ import (
 const (
 	seriesApplyTime = "lag.apply_time"
 	seriesRetention = "binlog.retention"
-	// rotationGrace is how long forestall.standby may name a closed file for a standby that keeps up.
-	rotationGrace = time.Minute
 )
 
 // reportDisks adds each of the server's file systems once. The collector reports that of dir.
@@ -42,7 +40,7 @@ func (s *mysqlState) reportDisks(dir string, out *sink) {
 // reportRetention adds how close a standby is to losing binary logs that it needs. That endangers
 // the group's protection and not the primary's host, so the cause must not trigger a move. A standby
 // beyond the limit is left out, because its permanent score would hide the primary's other risks.
-func (s *mysqlState) reportRetention(limit forestall.Bytes, now time.Time, out *sink) {
+func (s *mysqlState) reportRetention(limit forestall.Bytes, out *sink) {
 	if s.standbysErr != nil {
 		out.note(seriesRetention, forestall.NotWatched, "cannot read forestall.standby: "+s.standbysErr.Error())
 		return
@@ -50,47 +48,44 @@ func (s *mysqlState) reportRetention(limit forestall.Bytes, now time.Time, out *
 	worst := Sample{Series: seriesRetention, Limit: float64(limit), Unit: "bytes", Role: roleUsage, Cause: forestall.CauseWorkload}
 	for _, standby := range s.standbys {
 		name, file := standby["resource"], standby["binlog"]
-		switch share, err := s.retentionUsed(file, limit, now); {
-		case err != nil:
+		oldest, later, err := s.binlogsFrom(file, int64(limit))
+		if err != nil {
 			out.note(seriesRetention+"."+name, forestall.NotWatched, fmt.Sprintf("cannot read the binary log that %s needs: %v", name, err))
-		case share > 1:
-			out.note(seriesRetention+"."+name, forestall.NotWatched, fmt.Sprintf("%s needs more than mysql.max_retained_binlog, and a new copy once %s is purged", name, file))
-		case share*worst.Limit > worst.Value:
-			worst.Value, worst.Subject = share*worst.Limit, "expiring binary logs for standby "+name
+			continue
+		}
+		// The oldest file lowers the limit. As part of the value, it would cause a jump at every rotation.
+		switch used, room := float64(later), float64(limit)-float64(oldest.Size()); {
+		case later == 0: // the current file is never purged
+		case used > room:
+			end := "is purged"
+			if expiry := time.Duration(s.server.Int("expiry")) * time.Second; expiry > 0 {
+				end = "expires at " + oldest.ModTime().Add(expiry).UTC().Format("2006-01-02 15:04 UTC")
+			}
+			out.note(seriesRetention+"."+name, forestall.NotWatched, fmt.Sprintf("%s needs more than mysql.max_retained_binlog, and a new copy once %s %s", name, file, end))
+		case used > worst.Value:
+			worst.Value, worst.Limit, worst.Subject = used, room, "binary logs retained for standby "+name
 		}
 	}
 	out.samples = append(out.samples, worst)
-	out.note(seriesRetention, forestall.Watched, fmt.Sprintf("limit %s (mysql.max_retained_binlog), once the files have expired", limit))
+	out.note(seriesRetention, forestall.Watched, fmt.Sprintf("limit %s (mysql.max_retained_binlog)", limit))
 }
 
-// retentionUsed returns a share that exceeds 1 when a binary log can be purged: it has expired,
-// and the files from there on exceed the limit. While the server's expiry is off, only the size counts.
-func (s *mysqlState) retentionUsed(file string, limit forestall.Bytes, now time.Time) (float64, error) {
+// binlogsFrom returns a binary log and the size of all later ones. It stops counting beyond limit.
+func (s *mysqlState) binlogsFrom(file string, limit int64) (oldest os.FileInfo, later int64, err error) {
 	first, err := strconv.Atoi(strings.TrimPrefix(filepath.Ext(file), "."))
 	if err != nil {
-		return 0, fmt.Errorf("%q is not the name of a binary log", file)
+		return nil, 0, fmt.Errorf("%q is not the name of a binary log", file)
 	}
 	stat := func(n int) (os.FileInfo, error) { return os.Stat(fmt.Sprintf("%s.%06d", s.server["binlog"], n)) }
-	oldest, err := stat(first)
-	if err != nil {
-		return 0, err
-	}
-	age, size := now.Sub(oldest.ModTime()), oldest.Size()
-	if _, err := stat(first + 1); err != nil || age < rotationGrace { // the current file is never purged
-		return 0, nil
-	}
-	for n := first + 1; size <= int64(limit); n++ {
+	for n := first + 1; later <= limit; n++ {
 		next, err := stat(n)
 		if err != nil {
 			break
 		}
-		size += next.Size()
+		later += next.Size()
 	}
-	share := float64(size) / float64(limit)
-	if expiry := s.server.Int("expiry"); expiry > 0 {
-		share = min(share, age.Seconds()/float64(expiry))
-	}
-	return share, nil
+	oldest, err = stat(first)
+	return oldest, later, err
 }
 
 // applier estimates how long a standby needs to apply its relay log, which a promotion waits for.

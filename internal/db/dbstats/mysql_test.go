@@ -157,10 +157,10 @@ func TestMySQLTelemetry(t *testing.T) {
 	})
 }
 
-func TestBinaryLogRetentionNeedsSizeAndExpiry(t *testing.T) {
+func TestBinaryLogRetentionCountsFilesAfterOldestNeeded(t *testing.T) {
 	base := filepath.Join(t.TempDir(), "bin.log")
-	for suffix, age := range map[string]time.Duration{".999999": time.Hour, ".1000000": time.Second, ".1000001": time.Hour} {
-		if os.WriteFile(base+suffix, make([]byte, 100), 0o600) != nil || os.Chtimes(base+suffix, noon, noon.Add(-age)) != nil {
+	for suffix, size := range map[string]int{".999999": 100, ".1000000": 100, ".1000001": 4} {
+		if os.WriteFile(base+suffix, make([]byte, size), 0o600) != nil || os.Chtimes(base+suffix, noon, noon) != nil {
 			t.Fatal("cannot create", suffix)
 		}
 	}
@@ -171,19 +171,18 @@ func TestBinaryLogRetentionNeedsSizeAndExpiry(t *testing.T) {
 		note         string
 	}{
 		"current file": {"1000001", "1", 10, 0, ""},
-		"just rotated": {"1000000", "1", 400, 0, ""},
-		"expired":      {"999999", "1", 400, 0.75, ""},
-		"expiry off":   {"999999", "0", 400, 0.75, ""},
-		"not expired":  {"999999", "36000", 10, 0.1, ""},
-		"given up":     {"999999", "1", 200, 0, "new copy"},
+		"just rotated": {"1000000", "1", 500, 0.01, ""},
+		"at the limit": {"999999", "1", 204, 1, ""},
+		"beyond it":    {"999999", "3600", 203, 0, "13:00 UTC"},
+		"expiry off":   {"999999", "0", 10, 0, "is purged"},
 		"purged":       {"000001", "1", 400, 0, "no such file"},
 		"invalid":      {"index", "1", 400, 0, "not the name"},
 	} {
 		var out sink
 		s := mysqlState{server: mysqllogin.Row{"binlog": base, "expiry": c.expiry}, standbys: []mysqllogin.Row{{"resource": "db-2", "binlog": "bin.log." + c.file}}}
-		s.reportRetention(c.limit, noon, &out)
+		s.reportRetention(c.limit, &out)
 		note := noted(Report{Watched: out.watched}, seriesRetention+".db-2")
-		if find(t, out.samples, seriesRetention).Value != c.want*float64(c.limit) || !strings.Contains(note, c.note) || c.note == "" && note != "" {
+		if got := find(t, out.samples, seriesRetention); got.Value/got.Limit != c.want || !strings.Contains(note, c.note) || c.note == "" && note != "" {
 			t.Errorf("%s: %+v", name, out)
 		}
 	}
