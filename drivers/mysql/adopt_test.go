@@ -24,7 +24,7 @@ func (l *lab) operated(name, options string) (*node, forestall.MySQLAdoptSpec) {
 	port, err := owned.FreePort(drivers.Ref{Dir: dir, Host: n.ref.Host}, 0, 0)
 	must(l.t, err)
 	n.address = owned.Address(n.ref.Host, port)
-	options = fmt.Sprintf("[mysqld]\r\ndatadir = %s/data\nsocket = %[1]s/socket\nlog_error = %[1]s/error.log\nbind_address = 127.0.0.1\nport = %d\nserver_id = %[2]d\n"+
+	options = fmt.Sprintf("[mysqld]\r\ndatadir = %s/data\nsocket = %[1]s/socket\ntmpdir = %[1]s\nlog_error = %[1]s/error.log\nbind_address = 127.0.0.1\nport = %d\nserver_id = %[2]d\n"+
 		"innodb_log_file_size = 8M\nloose_mysqlx = OFF\nskip_name_resolve\n", dir, port) + strings.ReplaceAll(options, "$DIR", dir)
 	must(l.t, os.WriteFile(n.optionFile(), []byte(options), 0o644))
 	cmd := exec.Command(program, "--defaults-file="+n.optionFile(), "--initialize-insecure")

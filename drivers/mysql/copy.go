@@ -20,6 +20,7 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers/internal/prereq"
 	"github.com/forestall/forestall/internal/db/binlog"
+	"github.com/forestall/forestall/internal/db/mysqllogin"
 )
 
 // copy replaces the resource's data with a copy of the source's. A standby that still acknowledges commits
@@ -217,7 +218,9 @@ func (s *server) requestCopy(ctx context.Context, donor, address string, f func(
 
 // serveCopies starts the backups that standbys have requested, and reports whether there is any request.
 func (s *server) serveCopies(ctx context.Context, p *process) (bool, error) {
-	requests, err := s.query(ctx, "SELECT id, info FROM information_schema.processlist WHERE user = 'forestall' AND LEFT(info, ?) = ?", len(requestPrefix), requestPrefix)
+	requests, err := s.sessions(ctx, func(row mysqllogin.Row) bool {
+		return row["user"] == mysqllogin.User && strings.HasPrefix(row["info"], requestPrefix)
+	})
 	for _, row := range requests {
 		if _, served := p.servedRequests.LoadOrStore(row["id"], true); !served && s.r.MariaDB {
 			go func(s server) { // ends with the connection, or with the server

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -14,6 +15,7 @@ import (
 	"github.com/forestall/forestall/drivers/internal/prereq"
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/db/binlog"
+	"github.com/forestall/forestall/internal/db/mysqllogin"
 )
 
 // Fence implements drivers.Driver. A graceful fence of a primary first blocks writes, and returns the final
@@ -157,7 +159,9 @@ func (s *server) shutDownPrimary(ctx context.Context) (binlog.Set, error) {
 		}
 		_ = within(ctx, time.Second, func(soon context.Context) error { // a slow standby catches up after the restart
 			return poll(soon, func() (bool, error) {
-				sending, err := s.texts(soon, "SELECT id FROM information_schema.processlist WHERE command LIKE 'Binlog Dump%' AND state NOT LIKE '%has sent all%'")
+				sending, err := s.sessions(soon, func(row mysqllogin.Row) bool {
+					return isReplica(row) && !strings.Contains(row["state"], "has sent all")
+				})
 				return len(sending) == 0, err
 			})
 		})

@@ -148,7 +148,9 @@ func (s *server) isPrimary() bool {
 
 // tool returns a command for a program other than the resource's server.
 func (s *server) tool(ctx context.Context, path string, args ...string) *exec.Cmd {
-	return dbserver.Command(ctx, s.ref, toolsOf(s.dir), s.account, path, args...)
+	cmd := dbserver.Command(ctx, s.ref, toolsOf(s.dir), s.account, path, args...)
+	cmd.Env = append(cmd.Env, "TMPDIR="+s.dir.Run())
+	return cmd
 }
 
 // run runs cmd. An error includes the relevant part of its output.

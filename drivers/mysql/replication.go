@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
@@ -93,7 +94,7 @@ func (s *server) startApplier(ctx context.Context, st status) error {
 			return err
 		}
 		host, _, _ := net.SplitHostPort(s.r.Link.Source)
-		if err := s.exec(ctx, "CHANGE MASTER TO MASTER_HOST = ?, MASTER_USE_GTID = no, RELAY_LOG_FILE = ?, RELAY_LOG_POS = ?", host, next.File, next.Offset); err != nil {
+		if err := s.exec(ctx, "CHANGE MASTER TO MASTER_HOST = ?, MASTER_USE_GTID = no, RELAY_LOG_FILE = ?, RELAY_LOG_POS = ?", host, filepath.Base(next.File), next.Offset); err != nil {
 			return err
 		}
 	}

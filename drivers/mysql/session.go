@@ -195,21 +195,39 @@ func (s *server) variables(ctx context.Context) (values mysqllogin.Row, err erro
 
 func identifier(name string) string { return "`" + strings.ReplaceAll(name, "`", "``") + "`" }
 
-// clientSessions selects the sessions of applications, operators and scheduled events.
-const clientSessions = `FROM information_schema.processlist WHERE command NOT LIKE 'Binlog Dump%' AND command <> 'Daemon'
-	AND user NOT IN ('forestall', 'system user', 'event_scheduler') AND user NOT LIKE 'forestall\_sync\_%' AND user <> '` + replicaAccount + `'`
+// sessions returns the matching rows of the process list. Unlike information_schema.processlist, that needs
+// no temporary table, so it also works on a full disk.
+func (s *server) sessions(ctx context.Context, match func(mysqllogin.Row) bool) ([]mysqllogin.Row, error) {
+	rows, err := s.query(ctx, "SHOW PROCESSLIST")
+	return slices.DeleteFunc(rows, func(row mysqllogin.Row) bool { return !match(row) }), err
+}
+
+func isMember(row mysqllogin.Row) bool  { return strings.HasPrefix(row["user"], memberPrefix) }
+func isReplica(row mysqllogin.Row) bool { return strings.HasPrefix(row["command"], "Binlog Dump") }
+
+// isClient is true for the sessions of applications, operators and scheduled events.
+func isClient(row mysqllogin.Row) bool {
+	return !isMember(row) && !isReplica(row) && !slices.Contains([]string{mysqllogin.User, replicaAccount, "system user", scheduler}, row["user"])
+}
+
+func waitsForLock(row mysqllogin.Row) bool {
+	return strings.HasPrefix(row["state"], "Waiting for") && (strings.HasSuffix(row["state"], " lock") || strings.HasSuffix(row["state"], "table flush"))
+}
 
 // disconnectClients ends the sessions of clients. When MariaDB's session that waits for a standby is
 // killed, the commits that are queued behind it succeed. That session is therefore killed last, and
 // the caller must have prevented new writes.
 func (s *server) disconnectClients(ctx context.Context) error {
-	ids, err := s.texts(ctx, "SELECT id "+clientSessions+" ORDER BY COALESCE(state, '') LIKE '%semi-sync%'")
-	return cmp.Or(err, s.disconnect(ctx, ids))
+	clients, err := s.sessions(ctx, isClient)
+	slices.SortFunc(clients, func(a, b mysqllogin.Row) int {
+		return strings.Count(a["state"], "semi-sync") - strings.Count(b["state"], "semi-sync")
+	})
+	return cmp.Or(err, s.disconnect(ctx, clients))
 }
 
-func (s *server) disconnect(ctx context.Context, ids []string) error {
-	for _, id := range ids {
-		if err := s.exec(ctx, "KILL CONNECTION "+id); err != nil && mysqllogin.Code(err) != mysqllogin.NoSuchThread {
+func (s *server) disconnect(ctx context.Context, sessions []mysqllogin.Row) error {
+	for _, row := range sessions {
+		if err := s.exec(ctx, "KILL CONNECTION ?", row.Int("id")); err != nil && mysqllogin.Code(err) != mysqllogin.NoSuchThread {
 			return err
 		}
 	}

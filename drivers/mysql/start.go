@@ -31,7 +31,7 @@ func (s *server) layOut(context.Context) error {
 	if err := dbserver.LayOut(s.dir, s.account); err != nil {
 		return err
 	}
-	return s.makeDir(filepath.Dir(p.Socket), 0o755) // /run is empty after a reboot
+	return errors.Join(s.makeDir(s.dir.At("run", "tmp"), 0o700), s.makeDir(filepath.Dir(p.Socket), 0o755)) // /run is empty after a reboot
 }
 
 // makeDir creates a directory for the server's user, unless it exists.
@@ -75,7 +75,9 @@ func (s *server) startWith(ctx context.Context, args ...string) error {
 		args = append(args, "--skip-networking=0")
 	}
 	cmd := dbserver.Command(context.WithoutCancel(ctx), s.ref, s.dir, s.account, s.spec.Server, append(s.defaultsArgs(), args...)...)
-	cmd.Cancel = nil
+	if cmd.Cancel = nil; s.r.Adopted == nil { // a starting server deletes the temporary tables of any other that shares the directory
+		cmd.Env = append(cmd.Env, "TMPDIR="+s.dir.At("run", "tmp"))
+	}
 	if _, err := s.watch.Launch(s.ref.Resource, s.dir, cmd); err != nil {
 		return err
 	}

@@ -49,16 +49,15 @@ func (s *server) querySync(ctx context.Context, c *session) (y syncStatus, err e
 		}
 		maps.Copy(y.values, values.Normalized())
 	}
-	sessions, err := c.Query(ctx, `SELECT user, host FROM information_schema.processlist
-		WHERE IF(user = 'forestall', state LIKE 'Waiting for%lock', command LIKE 'Binlog Dump%' OR user LIKE 'forestall\_sync\_%')`)
+	sessions, err := c.Query(ctx, "SHOW PROCESSLIST")
 	acknowledging := y.values.Int("rpl_semi_sync_source_clients")
 	for _, row := range sessions {
 		switch user := row["user"]; {
 		case user == mysqllogin.User:
-			y.locked = true
-		case strings.HasPrefix(user, memberPrefix):
+			y.locked = y.locked || waitsForLock(row)
+		case isMember(row):
 			acknowledging--
-		default:
+		case isReplica(row):
 			y.strangers = append(y.strangers, user+"@"+row["host"])
 		}
 	}
@@ -71,7 +70,7 @@ func (s *server) querySync(ctx context.Context, c *session) (y syncStatus, err e
 		y.strangers = nil
 	}
 	for _, id := range s.r.Sync.Members {
-		if slices.ContainsFunc(sessions, func(row mysqllogin.Row) bool { return row["user"] == memberAccount(id, s.r.History) }) {
+		if slices.ContainsFunc(sessions, func(row mysqllogin.Row) bool { return isReplica(row) && row["user"] == memberAccount(id, s.r.History) }) {
 			y.connected = append(y.connected, id)
 		}
 	}
@@ -208,7 +207,7 @@ func (s *server) awaitMembers(ctx context.Context) error {
 		return poll(ctx, func() (bool, error) {
 			st, err := s.status(ctx)
 			s.ref.Report(50, fmt.Sprintf("%d of %s are connected", len(st.sync.connected), s.r.Sync))
-			return len(st.sync.connected) >= s.r.Sync.K, err
+			return len(st.sync.connected) >= s.r.Sync.K && st.sync.values.Int("rpl_semi_sync_source_clients") >= int64(s.r.Sync.K), err
 		})
 	})
 	return prereq.Field("wait for the standbys to connect", err)
@@ -227,8 +226,10 @@ func (s *server) expelOthers(ctx context.Context) error {
 		return err
 	}
 	return poll(ctx, func() (bool, error) {
-		ids, err := s.texts(ctx, `SELECT id FROM information_schema.processlist WHERE user LIKE 'forestall\_sync\_%' AND command <> 'Killed' AND NOT FIND_IN_SET(user, ?)`, strings.Join(wanted, ","))
-		return len(ids) == 0, cmp.Or(err, s.disconnect(ctx, ids))
+		former, err := s.sessions(ctx, func(row mysqllogin.Row) bool {
+			return isMember(row) && row["command"] != "Killed" && !slices.Contains(wanted, row["user"])
+		})
+		return len(former) == 0, cmp.Or(err, s.disconnect(ctx, former))
 	})
 }
 

@@ -2,6 +2,7 @@ package mysql
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"net"
@@ -17,8 +18,9 @@ import (
 // slowWrite is how long the probe's write may take before the probe looks for its cause.
 const slowWrite = 300 * time.Millisecond
 
-// maxStuckProbes keeps probes from using up the connections of a hung server.
-const maxStuckProbes = 4
+// ownLock is held by each of this agent's probes. One that is stuck thereby keeps the next ones from using up
+// the connections of a hung server.
+var ownLock = "forestall probe " + rand.Text()
 
 // failing holds the error codes that the writes of clients would get too.
 var failing = []uint16{3, 1021, 1026, 1030, 1034, 1036, 1114, 1180, 1598}
@@ -46,13 +48,12 @@ func checkRole(ctx context.Context, login mysqllogin.Login) (string, error) {
 		return "", err
 	}
 	defer c.Close()
-	server, err := c.Row(ctx, `SELECT @@read_only AS read_only, CONNECTION_ID() AS id, COUNT(*) AS stuck
-		FROM information_schema.processlist WHERE user = 'forestall' AND time > 5 AND (info LIKE 'INSERT%' OR info LIKE 'SHOW REPLICA%')`)
+	server, err := c.Row(ctx, "SELECT @@read_only + 0 AS read_only, CONNECTION_ID() AS id, GET_LOCK(?, 1) AS alone", ownLock)
 	switch {
 	case err != nil:
 		return "", err
-	case server.Int("stuck") >= maxStuckProbes:
-		return "", probes.Failed(forestall.ProbeNoResponse, fmt.Errorf("%d earlier checks have been blocked for over 5s", server.Int("stuck")))
+	case !server.On("alone"):
+		return "", probes.Failed(forestall.ProbeNoResponse, errors.New("an earlier probe is still blocked"))
 	case !server.On("read_only"):
 		return write(ctx, c, login, server.Int("id"))
 	}
