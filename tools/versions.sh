@@ -47,7 +47,8 @@ for package in "$@"; do
 	echo "== testing $package"
 	case $package in
 	postgresql=*) FORESTALL_TEST_POSTGRES_BIN=$prefix/bin go test -count=1 -timeout=30m ./drivers/postgres ./probes/postgres ./internal/db/dbstats ./agent/evidence ;;
-	mysql-server=*) FORESTALL_TEST_MYSQL_SERVER=$prefix/bin/mysqld go test -count=1 -timeout=45m ./drivers/mysql ./internal/db/dbstats ;;
+	mysql-server=*) FORESTALL_TEST_MYSQL_SERVER=$prefix/bin/mysqld bash -c 'go test -count=1 -timeout=45m ./drivers/mysql &&
+		go test -count=1 -run MySQL ./internal/db/dbstats ./agent/evidence ./internal/host/listeners' ;;
 	*) FORESTALL_TEST_REDIS_SERVER=$prefix/bin/${package%=*} go test -count=1 ./drivers/redis ./internal/db/dbstats ;;
 	esac || failed+=("$package")
 done

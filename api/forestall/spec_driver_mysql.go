@@ -235,11 +235,11 @@ func mysqlOptionName(name string) string { return strings.ReplaceAll(strings.ToL
 var (
 	mysqlManagedOptions = strings.Fields(`
 		aria_log_dir_path basedir bind_address binlog_do_db binlog_encryption binlog_error_action binlog_format binlog_ignore_db bootstrap chroot
-		daemonize datadir encrypt_binlog enforce_gtid_consistency grant_tables gtid_domain_id gtid_mode gtid_strict_mode help init_rpl_role init_slave
+		daemonize datadir encrypt_binlog enforce_gtid_consistency grant_tables gtid_domain_id gtid_mode gtid_strict_mode help init_rpl_role
 		initialize initialize_insecure innodb_data_home_dir innodb_doublewrite_dir innodb_flush_log_at_trx_commit innodb_force_recovery
 		innodb_log_group_home_dir innodb_read_only innodb_undo_directory log_basename log_bin log_bin_index log_error log_replica_updates
-		log_slave_updates master_info_file master_retry_count networking offline_mode persisted_globals_load pid_file port read_only relay_log relay_log_index
-		relay_log_info_file relay_log_recovery replica_net_timeout replica_skip_errors replica_start server_id slave_net_timeout slave_skip_errors
+		log_slave_updates master_info_file networking offline_mode persisted_globals_load pid_file port read_only relay_log relay_log_index
+		relay_log_info_file relay_log_recovery replica_skip_errors replica_start server_id slave_skip_errors
 		slave_start socket super_read_only sync_binlog sync_relay_log transaction_read_only tx_read_only user version`)
 	mysqlManagedPrefixes = []string{"defaults_", "group_replication_", "replicate_", "rpl_semi_sync_", "wsrep_"}
 )

@@ -294,7 +294,7 @@ func (x *ListWorkloadsResponse) GetWorkloads() []*Workload {
 // Workload is something that an agent found on its own host.
 type Workload struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Type          string                 `protobuf:"bytes,1,opt,name=type,proto3" json:"type,omitempty"`         // postgres, redis, systemd or libvirt
+	Type          string                 `protobuf:"bytes,1,opt,name=type,proto3" json:"type,omitempty"`         // postgres, mysql, redis, systemd or libvirt
 	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`         // as the host's own tools show it
 	Spec          *GroupSpec             `protobuf:"bytes,3,opt,name=spec,proto3" json:"spec,omitempty"`         // adopts the workload under an unused group ID; absent if it is skipped
 	Document      string                 `protobuf:"bytes,4,opt,name=document,proto3" json:"document,omitempty"` // the spec as YAML

@@ -29,7 +29,7 @@ const (
 //
 // Discovery finds workloads that Forestall could manage.
 type DiscoveryClient interface {
-	// DiscoverWorkloads lists the PostgreSQL and Redis servers, listening systemd units and libvirt
+	// DiscoverWorkloads lists the PostgreSQL, MySQL and Redis servers, listening systemd units and libvirt
 	// domains of several nodes, with specs in observe mode. It changes nothing.
 	DiscoverWorkloads(ctx context.Context, in *DiscoverWorkloadsRequest, opts ...grpc.CallOption) (*DiscoverWorkloadsResponse, error)
 	// ListWorkloads asks a node's agent for its libvirt domains, and changes nothing. To adopt a
@@ -71,7 +71,7 @@ func (c *discoveryClient) ListWorkloads(ctx context.Context, in *ListWorkloadsRe
 //
 // Discovery finds workloads that Forestall could manage.
 type DiscoveryServer interface {
-	// DiscoverWorkloads lists the PostgreSQL and Redis servers, listening systemd units and libvirt
+	// DiscoverWorkloads lists the PostgreSQL, MySQL and Redis servers, listening systemd units and libvirt
 	// domains of several nodes, with specs in observe mode. It changes nothing.
 	DiscoverWorkloads(context.Context, *DiscoverWorkloadsRequest) (*DiscoverWorkloadsResponse, error)
 	// ListWorkloads asks a node's agent for its libvirt domains, and changes nothing. To adopt a

@@ -27,7 +27,7 @@ type version struct {
 	numbers []int
 }
 
-const supportedVersions = "MariaDB 10.11 (10.11.9 or later), MySQL 8.0 (8.0.27 or later) or MySQL 8.4"
+const supportedVersions = "MariaDB 10.11 (10.11.9 or later), MySQL 8.0 (8.0.26 or later) or MySQL 8.4"
 
 func parseVersion(text string) (version, error) {
 	v := version{mariaDB: strings.Contains(text, "MariaDB")}
@@ -36,7 +36,7 @@ func parseVersion(text string) (version, error) {
 	from := func(oldest ...int) bool {
 		return slices.Compare(v.numbers, oldest) >= 0 && slices.Equal(v.numbers[:2], oldest[:2])
 	}
-	if v.mariaDB && from(10, 11, 9) || !v.mariaDB && (from(8, 0, 27) || from(8, 4, 0)) {
+	if v.mariaDB && from(10, 11, 9) || !v.mariaDB && (from(8, 0, 26) || from(8, 4, 0)) {
 		return v, nil
 	}
 	return v, fmt.Errorf("version %.40q is not supported; install %s", text, supportedVersions)

@@ -163,7 +163,10 @@ func TestOnlyMembersAcknowledge(t *testing.T) {
 	c.join(a)
 	c.sql("STOP REPLICA IO_THREAD", "SET GLOBAL "+pick("rpl_semi_sync_replica_enabled", "rpl_semi_sync_slave_enabled")+" = ON", "START REPLICA IO_THREAD")
 	a.until("reports the stranger", func(o forestall.Observed) bool { return o.Data.Waits == nil && len(o.Data.Unsynchronous) == 1 })
-	a.waitFor(b, c)
+	a.eventually(func() string { // until it has connected as a member
+		_, err := a.try(synchronize(1, b, c))
+		return unless(err == nil, "%v", err)
+	})
 	a.sql("SET GLOBAL " + pick("rpl_semi_sync_source_timeout", "rpl_semi_sync_master_timeout") + " = 1000")
 	a.until("reports the timeout", func(o forestall.Observed) bool {
 		return o.Data.Waits == nil && strings.Contains(fmt.Sprint(o.Data.Unsynchronous), "timeout")
@@ -245,4 +248,21 @@ func TestPromotionDropsIncompleteTransaction(t *testing.T) {
 	b.promote()
 	b.hasAll(w)
 	b.expect("SELECT COUNT(*) FROM app.t", "10")
+}
+
+// The reference lists this exception. The driver's own cancelled statements must not cause it.
+func TestKillQueryAcknowledgesOnlyOnMariaDB(t *testing.T) {
+	a, b := newLab(t).pair()
+	b.crash()
+	w := a.blockedWrites(1)
+	c, _ := a.session()
+	if err := within(t.Context(), time.Second, func(ctx context.Context) error { return c.Exec(ctx, "INSERT INTO app.t (id) VALUES (-1)") }); err == nil || a.sql(allRows) != "" {
+		t.Fatalf("a cancelled statement has released a commit: %v", err)
+	}
+	if a.sql("KILL QUERY "+a.sql("SELECT id FROM information_schema.processlist WHERE user = 'app'"), "DO SLEEP(1)"); isMariaDB() {
+		a.acknowledges(w, 1)
+		return
+	}
+	a.crash()
+	a.acknowledgesNone(w)
 }

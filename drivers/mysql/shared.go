@@ -220,13 +220,14 @@ func (s *server) inheritPlugins(ctx context.Context) (problems []string, _ error
 	return problems, err
 }
 
-// enableEvents enables the replicated events that were enabled on the primary. ALTER EVENT also stores the
+// enableEvents gives replicated events the state that they had on the primary. ALTER EVENT also stores the
 // session's account, mode and character set, so it runs with those of the event.
 func (s *server) enableEvents(ctx context.Context) error {
 	events, err := s.query(ctx, "SELECT "+eventName+" AS name, e.* FROM information_schema.events e WHERE status LIKE '%SIDE_DISABLED'")
 	for _, e := range events {
+		state := " ENABLE"
 		if slices.Contains(s.r.Shared.DisabledEvents, e["name"]) {
-			continue
+			state = " DISABLE"
 		}
 		definer := identifier(strings.TrimSuffix(e["definer"], "@")) // a MariaDB role
 		if at := strings.LastIndexByte(e["definer"], '@'); at >= 0 && at < len(e["definer"])-1 {
@@ -237,7 +238,7 @@ func (s *server) enableEvents(ctx context.Context) error {
 			if err := c.Exec(ctx, "SET sql_mode = ?, time_zone = ?, character_set_client = ?, collation_connection = ?", e["sql_mode"], e["time_zone"], e["character_set_client"], e["collation_connection"]); err != nil {
 				return err
 			}
-			return c.Exec(ctx, "ALTER DEFINER = "+definer+" EVENT "+identifier(e["event_schema"])+"."+identifier(e["event_name"])+" ENABLE")
+			return c.Exec(ctx, "ALTER DEFINER = "+definer+" EVENT "+identifier(e["event_schema"])+"."+identifier(e["event_name"])+state)
 		}); err != nil {
 			s.warn("cannot enable event %s: %v", e["name"], err)
 		}
