@@ -31,7 +31,7 @@ type Ref struct {
 	How      forestall.FenceMethod // how Fence stops the resource; see README.md for Prepare and Drain
 	// MinPosition, if set, is the position that must be replayed before activation.
 	MinPosition forestall.Position
-	// Sync, if not nil, is the synchronous standby set that Activate gives a standby that has none.
+	// Sync, if not nil, is the synchronous standby set for Activate. A standby that has none must take it.
 	Sync *forestall.SyncSet
 	// MayWrite, if not nil, is called immediately before a promotion. It returns an error
 	// if the lease is no longer held.

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net"
 	"os/exec"
 	"strconv"
@@ -27,13 +28,14 @@ import (
 
 // MariaDB cannot send its files through its own protocol. The donor's agent therefore connects to the
 // standby's agent, and sends the output of mariadb-backup in chunks. Each starts with its length, as 32 bits
-// in big-endian order. An empty chunk is followed by the text of an error, if there was one.
+// in big-endian order. The length 0 ends a successful backup, and the length failed precedes the text of an error.
 const (
 	backupProtocol = "forestall-mariadb-copy/1"
 	// donorWithin is how long the donor's agent may take to notice a request and connect.
 	donorWithin = 30 * time.Second
 	// chunkWithin limits the wait for a receiver that has hung. The backup blocks DDL on the donor meanwhile.
 	chunkWithin = time.Minute
+	failed      = math.MaxUint32
 	maxChunk    = 1 << 20
 )
 
@@ -77,11 +79,12 @@ func (s *server) sendBackup(ctx context.Context, address string) error {
 	limiter := rate.NewLimiter(rate.Limit(s.spec.CopyRate), maxChunk)
 	w := chunkWriter{conn, func(size int) error { return limiter.WaitN(ctx, size) }, cancel}
 	cmd.Stdout, cmd.WaitDelay = w, chunkWithin
-	failure := run(cmd)
-	if _, err = w.Write(nil); err == nil && failure != nil {
-		_, err = io.WriteString(conn, failure.Error())
+	if err := run(cmd); err != nil {
+		_, _ = conn.Write(append(binary.BigEndian.AppendUint32(nil, failed), err.Error()...)) // without it, the standby reports a lost connection
+		return err
 	}
-	return cmp.Or(failure, err)
+	_, err = w.Write(nil)
+	return err
 }
 
 type chunkWriter struct {
@@ -112,11 +115,13 @@ type chunkReader struct {
 
 func (r *chunkReader) Read(data []byte) (n int, err error) {
 	if r.left == 0 {
-		if err = binary.Read(r.from, binary.BigEndian, &r.left); err == nil && r.left == 0 {
-			if failure, _ := io.ReadAll(io.LimitReader(r.from, maxChunk)); len(failure) > 0 {
-				r.err = fmt.Errorf("on the donor: %s", failure)
-			}
-			return 0, cmp.Or(r.err, io.EOF)
+		switch err = binary.Read(r.from, binary.BigEndian, &r.left); {
+		case err == nil && r.left == 0:
+			return 0, io.EOF
+		case r.left == failed:
+			text, _ := io.ReadAll(io.LimitReader(r.from, maxChunk))
+			r.err = fmt.Errorf("on the donor: %s", text)
+			return 0, r.err
 		}
 	}
 	if err == nil {

@@ -27,7 +27,10 @@ import (
 // keeps running until the copy is complete.
 func (s *server) copy(ctx context.Context, replaces bool) error {
 	src, err := s.querySource(ctx, s.ref.Source)
-	if err = cmp.Or(err, s.storePassword(ctx)); err != nil {
+	if err == nil {
+		err = s.storePassword(ctx)
+	}
+	if err != nil {
 		return err
 	}
 	if err := s.change(func(r *record) { r.Shared = src.Config }); err != nil {
@@ -51,6 +54,14 @@ func (s *server) copy(ctx context.Context, replaces bool) error {
 	}
 	keep, err := retire()
 	if err != nil {
+		return err
+	}
+	if now, err := s.querySource(ctx, s.ref.Source); err == nil {
+		src = now
+	} else if s.r.Link.Source != "" { // the former data may now be the only one with the last writes
+		return err
+	}
+	if err := s.raiseFloor(src.status, src.upstream); err != nil {
 		return err
 	}
 	if err := s.install(ctx, staging, keep); err != nil {
@@ -80,9 +91,6 @@ func (s *server) retireData(ctx context.Context, exists bool) (keep bool, _ erro
 		return false, err
 	}
 	src, err := s.querySource(ctx, s.ref.Source)
-	if err == nil {
-		err = s.raiseFloor(src.status, src.upstream)
-	}
 	if err != nil {
 		return false, err
 	}

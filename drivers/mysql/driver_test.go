@@ -166,4 +166,13 @@ func TestDelayedStandbyKeepsItsDelayAcrossFailover(t *testing.T) {
 	c.expect(allRows, b.sql(allRows))
 	c.do((*Driver).Provision, with(b), func(r *drivers.Ref) { r.Tier = forestall.Warm })
 	c.do((*Driver).Drill)
+
+	c.configure(func(m *forestall.MySQLSpec) { m.Settings["source_delay"] = "3600" })
+	c.join(b)
+	b.waitFor()
+	w := b.acknowledges(b.write(1, 3), 3)
+	c.until("has received the writes", func(o forestall.Observed) bool { return o.Data.Received.Offset == at.Offset+3 })
+	b.crash()
+	c.promote()
+	c.hasAll(w)
 }

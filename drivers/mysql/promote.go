@@ -25,9 +25,12 @@ func (s *server) activate(ctx context.Context) (res drivers.Result, err error) {
 		return res, err
 	}
 	if s.isPrimary() { // after an adoption, or a switchover that was rolled back
-		err = inOrder(ctx, s.checkEpoch, s.checkLease, s.allowWrites, s.restoreBypass, s.commitEpoch, s.handOver, s.publish)
+		err = inOrder(ctx, s.checkEpoch, s.checkLease, s.commitEpoch, s.handOver, s.publish)
 	} else {
 		err = s.promote(ctx)
+	}
+	if err == nil {
+		err = inOrder(ctx, s.restoreBypass, s.allowWrites, s.startScheduler)
 	}
 	if err != nil && !errors.Is(err, drivers.ErrOutdated) {
 		return res, err
@@ -38,18 +41,19 @@ func (s *server) activate(ctx context.Context) (res drivers.Result, err error) {
 	return res, cmp.Or(err, statusErr)
 }
 
+// promote makes the running server the primary, but leaves it read-only.
 func (s *server) promote(ctx context.Context) error {
-	if want := s.ref.Sync; want != nil && want.K > 0 && s.r.Sync.K == 0 && !s.r.Writer {
+	if want := s.ref.Sync; want != nil && !s.r.Writer { // it also lists the standbys that were added after this one
 		if err := s.storeSyncSet(*want); err != nil {
 			return err
 		}
 	}
-	err := s.unblocked(ctx, s.checkEpoch, s.enforceRole, s.checkPosition, s.stopReceiver, s.applyRelayLog, s.checkEpoch, s.checkLease,
+	err := s.unblocked(ctx, s.checkEpoch, s.enforceRole, s.checkPosition, s.endDelay, s.stopReceiver, s.applyRelayLog, s.checkEpoch, s.checkLease,
 		s.stopReplication, s.sql("RESET REPLICA ALL"), s.inheritVariables, s.commitEpoch)
 	if err != nil {
 		return err
 	}
-	if err := inOrder(ctx, s.expelOthers, s.admitMembers, s.setWait, s.publish, s.restoreBypass, s.enableEvents, s.checkLease, s.allowWrites, s.startScheduler); err != nil {
+	if err := inOrder(ctx, s.expelOthers, s.admitMembers, s.setWait, s.publish, s.enableEvents, s.checkLease); err != nil {
 		return err
 	}
 	p := s.running()
@@ -82,8 +86,6 @@ func (s *server) checkPosition(ctx context.Context) error {
 		switch has, want := st.position(st.received), s.ref.MinPosition; {
 		case err != nil:
 			return false, err
-		case st.replica.Int("sql_delay") > 0 && !st.caughtUp():
-			return false, fmt.Errorf("the standby delays its replay; remove the delay from its rule: %w", forestall.ErrRefused)
 		case !has.Less(want):
 			return true, nil
 		case s.r.Link.Source == "":
@@ -93,6 +95,17 @@ func (s *server) checkPosition(ctx context.Context) error {
 		}
 		return false, nil
 	})
+}
+
+// endDelay lets a formerly delayed standby apply its relay log, which MySQL keeps only while the receiver runs.
+func (s *server) endDelay(ctx context.Context) error {
+	switch st, err := s.status(ctx); {
+	case err != nil || st.replica.Int("sql_delay") == 0:
+		return err
+	case s.r.MariaDB: // startApplier sets no delay
+		return s.stopReplication(ctx)
+	}
+	return s.sql("START REPLICA IO_THREAD", "STOP REPLICA SQL_THREAD", "CHANGE REPLICATION SOURCE TO SOURCE_DELAY = 0")(ctx)
 }
 
 // commitEpoch begins a new timeline if another server was the primary. That commit does not wait for

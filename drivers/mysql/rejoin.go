@@ -95,8 +95,10 @@ func (s *server) follow(keepRelayLog bool) func(context.Context) error {
 		case st.writer.Int("timeline") < src.writer.Int("oldest_timeline"):
 			return fmt.Errorf("%w: the primary had errant transactions when it was promoted", errDiverged)
 		}
-		return s.unblocked(ctx, s.enforceRole, func(ctx context.Context) error { return s.connect(ctx, src.link, src.upstream, keep) },
-			func(ctx context.Context) error { return s.awaitCatchUp(ctx, src) })
+		if err := s.unblocked(ctx, s.enforceRole, func(ctx context.Context) error { return s.connect(ctx, src.link, src.upstream, keep) }); err != nil {
+			return err
+		}
+		return s.awaitCatchUp(ctx, src)
 	}
 }
 

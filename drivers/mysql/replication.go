@@ -1,7 +1,6 @@
 package mysql
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -94,7 +93,7 @@ func (s *server) startApplier(ctx context.Context, st status) error {
 			return err
 		}
 		host, _, _ := net.SplitHostPort(s.r.Link.Source)
-		if err := s.exec(ctx, "CHANGE MASTER TO MASTER_HOST = ?, MASTER_USE_GTID = no, RELAY_LOG_FILE = ?, RELAY_LOG_POS = ?", host, filepath.Base(next.File), next.Offset); err != nil {
+		if err := s.exec(ctx, "CHANGE MASTER TO MASTER_HOST = ?, MASTER_USE_GTID = no, MASTER_DELAY = 0, RELAY_LOG_FILE = ?, RELAY_LOG_POS = ?", host, filepath.Base(next.File), next.Offset); err != nil {
 			return err
 		}
 	}
@@ -150,7 +149,7 @@ func (s *server) connect(ctx context.Context, want link, h history, keep bool) e
 		return err
 	}
 	// Only a member's account may ever be combined with acknowledgments.
-	if err := s.ensure(ctx, setting{"rpl_semi_sync_replica_enabled", "OFF"}, setting{"sync_relay_log", "10000"}); err != nil {
+	if err := s.ensure(ctx, noWait, setting{"rpl_semi_sync_replica_enabled", "OFF"}, setting{"sync_relay_log", "10000"}); err != nil {
 		return err
 	}
 	if err = s.changeSource(ctx, want, keepsLog); err == nil && want.acknowledges() {
@@ -171,7 +170,10 @@ func (s *server) discardRelayLog(h history) func(context.Context) error {
 			return err
 		}
 		st, err := s.status(ctx)
-		if err = cmp.Or(err, s.raiseFloor(st, h)); err != nil {
+		if err == nil {
+			err = s.raiseFloor(st, h)
+		}
+		if err != nil {
 			return err
 		}
 		if err := s.exec(ctx, "RESET REPLICA ALL"); err != nil || !s.r.MariaDB {

@@ -8,9 +8,13 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/db/binlog"
 )
 
@@ -187,7 +191,8 @@ func TestOnlyMembersAcknowledge(t *testing.T) {
 func TestBlockedPrimaryAdmitsStandbyWithoutAcknowledging(t *testing.T) {
 	l := newLab(t)
 	a, b := l.pair()
-	b.crash()
+	lost, _, err := lister(owned.PlaceOf(b.ref.Dir))()
+	must(t, errors.Join(err, lost.Signal(unix.SIGSTOP))) // like a lost host, it leaves its connection open
 	w := a.blockedWrites(6)
 	c := l.node("c")
 	c.join(a)

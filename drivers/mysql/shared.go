@@ -83,8 +83,8 @@ func (s *server) changedVariables(ctx context.Context, atRunTime bool) (map[stri
 	if err != nil {
 		return nil, err
 	}
-	if atRunTime { // the servers do not record the origin of these
-		names = append(names, scheduler, "time_zone", "character_set_server", "collation_server", "autocommit", s.dialect("transaction_isolation", "tx_isolation"))
+	if atRunTime { // the servers record no origin for these, nor for a change through an alias
+		names = append(slices.AppendSeq(names, maps.Keys(s.r.Shared.Variables)), scheduler, "time_zone", "character_set_server", "collation_server", "autocommit", s.dialect("transaction_isolation", "tx_isolation"))
 	} else {
 		names = append(names, "character_set_server")
 	}

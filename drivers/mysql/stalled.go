@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -20,17 +21,18 @@ import (
 const abandonAfter = 3 * time.Second
 
 func (s *server) resolveStall(ctx context.Context, st status, copyRequested bool) error {
-	if !st.sync.waiting() || s.r.Sync.K == 0 {
+	if st.sync.stalledFor == 0 || s.r.Sync.K == 0 {
 		return nil
 	}
-	if !st.sync.lacksStandbys() {
-		if st.sync.stalledFor == 0 {
-			return nil
+	patience := abandonAfter
+	if !st.sync.lacksStandbys() { // the connection of a lost host stays open for minutes
+		if err := s.repeatAcknowledgment(ctx); err != nil {
+			return err
 		}
-		return s.repeatAcknowledgment(ctx)
+		patience += s.ref.Spec.Policy.OnFailure.Grace.D()
 	}
-	if st.sync.stalledFor < abandonAfter || s.ref.Spec.Capabilities().Sync.Degrades {
-		return nil
+	if st, err := s.status(ctx); err != nil || st.sync.stalledFor < patience || s.ref.Spec.Capabilities().Sync.Degrades {
+		return err
 	}
 	full, err := s.texts(ctx, "SELECT 1 FROM DUAL WHERE (SELECT COUNT(*) FROM information_schema.processlist) + 2 >= @@max_connections")
 	if len(full) == 0 && !copyRequested {
@@ -125,7 +127,8 @@ func (s *server) abandonCommits(ctx context.Context) error {
 	if err = cmp.Or(<-blocked, err); err != nil {
 		return err
 	}
-	return s.revokeBypass(ctx)
+	silent, err := s.sessions(ctx, isMember) // one that works connects again
+	return errors.Join(err, s.disconnect(ctx, silent), s.revokeBypass(ctx))
 }
 
 // resumeWrites makes the primary writable if its commits can be acknowledged.

@@ -92,10 +92,11 @@ func (s *server) enforceRole(ctx context.Context) error {
 	if s.isPrimary() {
 		return s.ensure(ctx, requiredSettings()...)
 	}
-	// Once read_only is set, no commit waits, so the wait can be turned off. It would block the applier.
-	err := s.ensure(ctx, append(requiredSettings(), setting{"read_only", "ON"}, setting{"super_read_only", "ON"}, noWait,
-		setting{"server_id", strconv.FormatUint(uint64(s.r.ServerID), 10)})...)
-	if err != nil {
+	settings := append(requiredSettings(), setting{"read_only", "ON"}, setting{"super_read_only", "ON"}, setting{"server_id", strconv.FormatUint(uint64(s.r.ServerID), 10)})
+	if !s.r.Writer { // the wait would block the applier
+		settings = append(settings, noWait)
+	}
+	if err := s.ensure(ctx, settings...); err != nil {
 		return err
 	}
 	if err := s.ensure(ctx, setting{scheduler, "OFF"}); err != nil && mysqllogin.Code(err) != mysqllogin.ReadOnlyServer { // it may be DISABLED
