@@ -35,3 +35,28 @@ func TestPreflightExitCodes(t *testing.T) {
 		}
 	}
 }
+
+func TestPreflightMySQLExitCodes(t *testing.T) {
+	dir := t.TempDir()
+	password := filepath.Join(dir, "password")
+	if err := os.WriteFile(password, []byte("it's\r\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		code   int
+		output string // expected in stdout or stderr
+		args   []string
+	}{
+		{cli.ExitOK, "IDENTIFIED BY <the password", []string{"--sql"}},
+		{cli.ExitOK, "IDENTIFIED BY 'it''s' ", []string{"--sql", "--password-file", password}},
+		{cli.ExitUsage, "either -f", []string{"-f", "orders.yaml", "--sync", "1"}},
+		{cli.ExitUsage, "with -f", []string{"--node", "east-1"}},
+		{cli.ExitFailed, "no server is running in " + dir, []string{"--data-dir", dir}},
+	} {
+		var out bytes.Buffer
+		code := run(t.Context(), cli.System{In: strings.NewReader(""), Out: &out, Err: &out, Getenv: func(string) string { return "" }}, append([]string{"preflight", "mysql"}, c.args...))
+		if code != c.code || !strings.Contains(out.String(), c.output) {
+			t.Errorf("%q: exit %d, want %d: %s", c.args, code, c.code, out.String())
+		}
+	}
+}

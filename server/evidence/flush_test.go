@@ -142,3 +142,22 @@ func TestUnreadyStandbyIsCaughtUpIfItLacksOnlyRecentWrites(t *testing.T) {
 		}
 	}
 }
+
+func TestLagIsInBytesIfOffsetsCountTransactions(t *testing.T) {
+	fleet := state{resources: []forestall.Resource{
+		{ID: "shop-1", Group: "shop", Node: "east-1", Role: forestall.RoleWriter},
+		{ID: "shop-2", Group: "shop", Node: "west-1", Role: forestall.RoleStandby},
+	}}
+	s := newStore(t)
+	s.Tick(fleet, noon)
+	for i, data := range []forestall.DataState{
+		{Role: forestall.RoleWriter, Received: forestall.Position{Timeline: 1, Offset: 30}, OffsetSize: 500},
+		{Role: forestall.RoleStandby, Received: forestall.Position{Timeline: 1, Offset: 20}},
+	} {
+		r := fleet.resources[i]
+		s.Report(r.Node, at(1), nil, []forestall.Observed{{Resource: r.ID, At: at(1), Running: "yes", Data: &data}}, nil)
+	}
+	if lag, _ := s.PeakLag("shop-2", noon); lag != 5000 {
+		t.Errorf("10 transactions of 500 bytes count as %s", lag)
+	}
+}
