@@ -5,26 +5,46 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/forestall/forestall/internal/db/mysqllogin"
 )
 
-// identityColumns selects the server's address, timeline and start time. It fails on a
-// standby.
-const identityColumns = `host(inet_server_addr()) || ':' || inet_server_port(),
-	('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::bigint,
-	(extract(epoch from pg_postmaster_start_time()) * 1000000)::bigint`
+// database is the server or router that a DSN names.
+type database interface {
+	connect(ctx context.Context) (session, error)
+	// schema returns the idempotent statements that create the clients' table and role.
+	schema() []string
+}
+
+// session is one connection.
+type session interface {
+	// insert commits one row. The error is nil only if the outcome is OK.
+	insert(ctx context.Context, run string, id ID) (Writer, Outcome, error)
+	// read returns the rows of a run. It fails on a standby.
+	read(ctx context.Context, run string) (Final, error)
+	exec(ctx context.Context, statement string) error
+	close()
+}
+
+func parseDSN(dsn string, dial pgconn.DialFunc) (database, error) {
+	if strings.HasPrefix(dsn, "mysql://") {
+		return parseMySQL(dsn, dial)
+	}
+	return parsePostgres(dsn, dial)
+}
 
 // Client is an open-loop load generator: it writes at a fixed rate regardless of
 // responses. At most Rate × Timeout writes are outstanding.
 type Client struct {
 	ID      int
 	Run     string
-	DSN     string
+	DSN     string        // a PostgreSQL connection string, mysql://USER@HOST:PORT or mysql://USER@/SOCKET
 	Rate    float64       // writes begun per second
 	Timeout time.Duration // total timeout per write
 	// Connections is the pool size. With 0, each write opens a new connection, which
@@ -36,16 +56,11 @@ type Client struct {
 
 // Write writes until ctx ends, and returns when each write has its outcome.
 func (c Client) Write(ctx context.Context) error {
-	cfg, err := pgx.ParseConfig(c.DSN)
+	db, err := parseDSN(c.DSN, c.Dial)
 	if err != nil {
 		return fmt.Errorf("client %d: %w", c.ID, err)
 	}
-	cfg.DefaultQueryExecMode = pgx.QueryExecModeExec // one round trip, and no prepared statement that a connection pooler would have to track
-	if c.Dial != nil {
-		cfg.DialFunc = c.Dial
-	}
-	cfg.OnNotice = notice
-	p := newPool(cfg, c.Connections)
+	p := newPool(db, c.Connections)
 	var writes sync.WaitGroup
 	began := time.Now()
 	for seq := int64(1); ; seq++ {
@@ -79,7 +94,7 @@ const (
 // c.Rate, which should be at least 20 per second. stop waits for outstanding writes
 // and may be called more than once.
 func Crowd(ctx context.Context, c Client) (stop func(), err error) {
-	if _, err := pgx.ParseConfig(c.DSN); err != nil {
+	if _, err := parseDSN(c.DSN, c.Dial); err != nil {
 		return nil, fmt.Errorf("clients: %w", err)
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -109,23 +124,10 @@ func (c Client) writeOne(p *pool, seq int64) {
 		w.Outcome, w.Kind = Fail, "connect: "+kind(err) // nothing was sent
 		return
 	}
-	// Scan returns after ReadyForQuery, which the server sends only after the commit.
-	err = conn.QueryRow(ctx, "INSERT INTO history_writes (run, client, seq) VALUES ($1, $2, $3) RETURNING "+identityColumns, c.Run, c.ID, seq).
-		Scan(&w.Writer.Node, &w.Writer.Term, &w.Writer.Life)
-	unreplicated := conn.PgConn().CustomData()[warned] != nil
-	p.put(conn, err == nil && !unreplicated && !w.Fresh)
-	switch refused, ok := errors.AsType[*pgconn.PgError](err); {
-	case err == nil && !unreplicated:
-		w.Outcome = OK
-	case err == nil:
-		w.Outcome, w.Kind = Unknown, "write: not replicated"
-	case ok && refused.SeverityUnlocalized == "ERROR": // the transaction is rolled back
-		w.Outcome, w.Kind = Fail, "write: "+kind(err)
-	default:
-		w.Outcome, w.Kind = Unknown, "write: "+kind(err)
-	}
-	if w.Outcome != OK {
-		w.Writer = Writer{}
+	w.Writer, w.Outcome, err = conn.insert(ctx, c.Run, w.ID)
+	p.put(conn, err == nil && !w.Fresh)
+	if err != nil {
+		w.Writer, w.Kind = Writer{}, "write: "+kind(err)
 	}
 }
 
@@ -135,6 +137,10 @@ func kind(err error) string {
 	switch e, ok := errors.AsType[*pgconn.PgError](err); {
 	case ok:
 		return "SQLSTATE " + e.Code
+	case mysqllogin.Code(err) != 0:
+		return fmt.Sprint("error ", mysqllogin.Code(err))
+	case errors.Is(err, errNotReplicated):
+		return "not replicated"
 	case errors.Is(err, errPoolFull):
 		return "pool full"
 	case errors.Is(err, context.DeadlineExceeded), errors.As(err, &netErr) && netErr.Timeout():
@@ -143,18 +149,6 @@ func kind(err error) string {
 		return "refused"
 	}
 	return "lost"
-}
-
-// warned is the CustomData key that marks a connection that has received a warning.
-const warned = "forestall/history.warned"
-
-// notice detects the warning that the server stopped waiting for synchronous standbys
-// (syncrep.c, SyncRepWaitForLSN), which invalidates the acknowledgement. That warning has no
-// SQLSTATE of its own, but these writes cause no other.
-func notice(c *pgconn.PgConn, n *pgconn.Notice) {
-	if n.SeverityUnlocalized == "WARNING" {
-		c.CustomData()[warned] = true
-	}
 }
 
 var errPoolFull = errors.New("every connection is busy")
@@ -167,19 +161,19 @@ const connectFor = 2 * time.Second
 // kept for the next. Otherwise clients with short timeouts would overload a busy server with
 // logins.
 type pool struct {
-	cfg     *pgx.ConnConfig
+	db      database
 	slots   chan struct{}  // one element per open or pending connection; unbuffered if each write connects separately
-	idle    chan *pgx.Conn // same capacity as slots
+	idle    chan session   // same capacity as slots
 	pending sync.WaitGroup // connections that are being opened or closed
 }
 
-func newPool(cfg *pgx.ConnConfig, limit int) *pool {
-	return &pool{cfg: cfg, slots: make(chan struct{}, limit), idle: make(chan *pgx.Conn, limit)}
+func newPool(db database, limit int) *pool {
+	return &pool{db: db, slots: make(chan struct{}, limit), idle: make(chan session, limit)}
 }
 
-func (p *pool) get(ctx context.Context) (*pgx.Conn, error) {
+func (p *pool) get(ctx context.Context) (session, error) {
 	if cap(p.slots) == 0 {
-		return pgx.ConnectConfig(ctx, p.cfg)
+		return p.db.connect(ctx)
 	}
 	select {
 	case c := <-p.idle:
@@ -208,7 +202,7 @@ func (p *pool) get(ctx context.Context) (*pgx.Conn, error) {
 func (p *pool) make() error {
 	ctx, cancel := context.WithTimeout(context.Background(), connectFor)
 	defer cancel()
-	c, err := pgx.ConnectConfig(ctx, p.cfg)
+	c, err := p.db.connect(ctx)
 	if err != nil {
 		<-p.slots
 		return err
@@ -217,8 +211,8 @@ func (p *pool) make() error {
 	return nil
 }
 
-func (p *pool) put(c *pgx.Conn, again bool) {
-	if again && !c.IsClosed() {
+func (p *pool) put(c session, again bool) {
+	if again {
 		p.idle <- c
 		return
 	}
@@ -229,14 +223,7 @@ func (p *pool) put(c *pgx.Conn, again bool) {
 }
 
 // drop closes a connection in the background, because its server may be suspended.
-func (p *pool) drop(c *pgx.Conn) {
-	p.pending.Go(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-		defer cancel()
-		_ = c.Close(ctx)
-		<-c.PgConn().CleanupDone()
-	})
-}
+func (p *pool) drop(c session) { p.pending.Go(c.close) }
 
 // close waits for pending connections and then closes all.
 func (p *pool) close() {
@@ -254,50 +241,36 @@ const Role = "history"
 // Prepare creates the clients' table and role. dsn must connect as a superuser, and
 // dial may be nil. It is idempotent.
 func Prepare(ctx context.Context, dsn string, dial pgconn.DialFunc) error {
-	c, err := connect(ctx, dsn, dial)
+	db, c, err := connect(ctx, dsn, dial)
 	if err != nil {
 		return fmt.Errorf("prepare: %w", err)
 	}
-	defer c.Close(ctx)
-	for _, statement := range []string{
-		"CREATE TABLE IF NOT EXISTS history_writes (run text, client int, seq bigint, PRIMARY KEY (run, client, seq))",
-		"DO $$BEGIN CREATE ROLE " + Role + " LOGIN; EXCEPTION WHEN duplicate_object THEN NULL; END$$",
-		"GRANT SELECT, INSERT ON history_writes TO " + Role,
-	} {
-		if _, err := c.Exec(ctx, statement); err != nil {
+	defer c.close()
+	for _, statement := range db.schema() {
+		if err := c.exec(ctx, statement); err != nil {
 			return fmt.Errorf("prepare: %w", err)
 		}
 	}
 	return nil
 }
 
-func connect(ctx context.Context, dsn string, dial pgconn.DialFunc) (*pgx.Conn, error) {
-	cfg, err := pgx.ParseConfig(dsn)
+func connect(ctx context.Context, dsn string, dial pgconn.DialFunc) (database, session, error) {
+	db, err := parseDSN(dsn, dial)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	if dial != nil {
-		cfg.DialFunc = dial
-	}
-	return pgx.ConnectConfig(ctx, cfg)
+	c, err := db.connect(ctx)
+	return db, c, err
 }
 
 // ReadBack returns the writes of a run that are present in the database at dsn.
 func ReadBack(ctx context.Context, dsn string, dial pgconn.DialFunc, run string) (Final, error) {
-	var f Final
-	c, err := connect(ctx, dsn, dial)
+	_, c, err := connect(ctx, dsn, dial)
 	if err != nil {
-		return f, fmt.Errorf("read back: %w", err)
+		return Final{}, fmt.Errorf("read back: %w", err)
 	}
-	defer c.Close(ctx)
-	if err := c.QueryRow(ctx, "SELECT "+identityColumns).Scan(&f.Writer.Node, &f.Writer.Term, &f.Writer.Life); err != nil {
-		return f, fmt.Errorf("read back: %w", err)
-	}
-	rows, err := c.Query(ctx, "SELECT client, seq FROM history_writes WHERE run = $1", run)
-	if err != nil {
-		return f, fmt.Errorf("read back: %w", err)
-	}
-	f.IDs, err = pgx.CollectRows(rows, pgx.RowToStructByPos[ID])
+	defer c.close()
+	f, err := c.read(ctx, run)
 	if err != nil {
 		return f, fmt.Errorf("read back: %w", err)
 	}

@@ -3,7 +3,8 @@
 // lost.
 //
 // It is independent of the failover manager, so the same clients and checks can
-// measure Forestall and other systems.
+// measure Forestall and other systems. The exception is MySQL, which has no timelines: its
+// clients read the term from the table forestall.writer.
 package history
 
 import (

@@ -23,7 +23,7 @@ type Sessions struct {
 	longest time.Duration
 }
 
-// OpenSessions opens n sessions. dial may be nil. The caller must call Close once.
+// OpenSessions opens n PostgreSQL sessions. dial may be nil. The caller must call Close once.
 func OpenSessions(ctx context.Context, dsn string, dial pgconn.DialFunc, n int) (*Sessions, error) {
 	cfg, err := pgx.ParseConfig(dsn)
 	if err != nil {
