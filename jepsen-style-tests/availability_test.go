@@ -4,7 +4,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/forestall/forestall/internal/localcluster"
 	"github.com/forestall/forestall/internal/spec/conf"
+	"github.com/forestall/forestall/jepsen-style-tests/host"
 	"github.com/forestall/forestall/test/history"
 )
 
@@ -35,8 +37,11 @@ func TestConsecutiveSeedsCoverEveryScenarioWithValidSpecs(t *testing.T) {
 		most := 0
 		for _, db := range s.databases() {
 			most = max(most, db.copies)
-			if _, err := conf.DecodeGroup("spec", []byte(s.databaseSpec(db, "/secret", "host all all all trust", "0.0.0.0:5432", "/pass"))); err != nil {
-				t.Errorf("%s: %s: %v", s, db.id, err)
+			for _, e := range []engine{postgres{}, mysql{server: "/usr/sbin/mariadbd"}} {
+				w := &world{Cluster: &localcluster.Cluster{Dir: "/cluster"}, hosts: map[string]*host.Host{localcluster.Operator: {}}, scenario: s, engine: e}
+				if _, err := conf.DecodeGroup("spec", []byte(w.databaseSpec(db, "0.0.0.0:5432"))); err != nil {
+					t.Errorf("%s: %s: %v", s, db.id, err)
+				}
 			}
 		}
 		if len(s.databases()) < 2 || !s.twoHosts && most != 3 {

@@ -12,8 +12,10 @@ import (
 
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
+	"github.com/forestall/forestall/internal/localcluster"
 	"github.com/forestall/forestall/jepsen-style-tests/host"
 	"github.com/forestall/forestall/jepsen-style-tests/lan"
+	"github.com/forestall/forestall/test/history"
 )
 
 // controlPlaneFaults returns the faults of single links, and the rollback of the servers' disks.
@@ -122,15 +124,15 @@ func syncFiles(dir string) error {
 // primaries names the primary of each database, and when its server started.
 func (w *world) primaries(ctx context.Context) (all string, _ error) {
 	for _, db := range w.databases {
-		var started time.Time
+		var read history.Final
 		primary, _, err := w.copiesOf(ctx, db)
 		if err == nil {
-			err = w.query(ctx, primary, "SELECT pg_postmaster_start_time()", &started)
+			read, err = history.ReadBack(ctx, w.engine.dsn(primary.GetAddress()), w.hosts[localcluster.Operator].Dial, "")
 		}
 		if err != nil {
 			return "", err
 		}
-		all += fmt.Sprintf("[%s since %s]", primary.GetId(), started)
+		all += fmt.Sprintf("[%s since %s]", primary.GetId(), time.UnixMicro(read.Writer.Life))
 	}
 	return all, nil
 }

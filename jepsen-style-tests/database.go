@@ -15,7 +15,7 @@ import (
 	"github.com/forestall/forestall/test/history"
 )
 
-// database is one PostgreSQL group.
+// database is one database group.
 type database struct {
 	id     string
 	copies int      // the primary and its standbys
@@ -46,13 +46,13 @@ func routed(all []history.Write) []history.Write {
 
 // newWorkload returns a round's workload for a database, and its clients. Each copy has a
 // direct client, because a router would hide a second writer.
-func newWorkload(db database, round string, copies []*forestallpb.Resource) (workload, []history.Client) {
+func newWorkload(e engine, db database, round string, copies []*forestallpb.Resource) (workload, []history.Client) {
 	l := workload{database: db, run: round + "-" + db.id}
 	l.rows = history.NewRecorder(io.Discard, l.run)
 	var clients []history.Client
 	add := func(id int, address string, rate float64, connections int) {
 		clients = append(clients, history.Client{
-			ID: id, Run: l.run, DSN: dsn(history.Role, address), Rate: rate, Timeout: databaseTimeout, Connections: connections, To: l.rows,
+			ID: id, Run: l.run, DSN: e.dsn(address), Rate: rate, Timeout: databaseTimeout, Connections: connections, To: l.rows,
 		})
 	}
 	for i, front := range db.fronts {
@@ -72,9 +72,9 @@ func (w *world) startWorkload(ctx context.Context, db database, round string, n 
 	if err != nil {
 		return workload{}, err
 	}
-	l, clients := newWorkload(db, round, g.GetGroup().GetResources())
+	l, clients := newWorkload(w.engine, db, round, g.GetGroup().GetResources())
 	if n.tolerated {
-		clients = append(clients, patientClients(l)...)
+		clients = append(clients, patientClients(w.engine, l)...)
 	}
 	for _, c := range clients {
 		c.Dial = w.hosts[localcluster.Operator].Dial
@@ -91,7 +91,7 @@ func (w *world) readBack(ctx context.Context, l workload) (final history.Final, 
 	err = local.Until(ctx, limit, "final read of "+l.id, func(ctx context.Context) (_ bool, err error) {
 		ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 		defer cancel()
-		final, err = history.ReadBack(ctx, dsn(history.Role, l.fronts[0]), w.hosts[localcluster.Operator].Dial, l.run)
+		final, err = history.ReadBack(ctx, w.engine.dsn(l.fronts[0]), w.hosts[localcluster.Operator].Dial, l.run)
 		return err == nil, err
 	})
 	return final, err

@@ -68,7 +68,7 @@ func TestWorkloadWritesToEachCopyWithUniqueRunName(t *testing.T) {
 		for i := range db.copies {
 			copies = append(copies, &forestallpb.Resource{Address: fmt.Sprintf("host%d:1", i)})
 		}
-		l, clients := newWorkload(db, "round-1", copies)
+		l, clients := newWorkload(postgres{}, db, "round-1", copies)
 		if runs[l.run] {
 			t.Errorf("%s shares the run name %s", db.id, l.run)
 		}
@@ -123,9 +123,9 @@ func TestCheckSwitchoversRequiresEachMoveAndNoOutage(t *testing.T) {
 func TestReplicationFaultsComeFirstAndTargetThreeCopies(t *testing.T) {
 	for seed := range uint64(20) {
 		random := rand.New(rand.NewPCG(seed, 0))
-		pass := shuffled(nemeses(), random)
-		if len(pass) != len(nemeses()) {
-			t.Fatalf("a pass has %d of %d faults", len(pass), len(nemeses()))
+		pass := shuffled(nemeses(postgres{}), random)
+		if len(pass) != len(nemeses(postgres{})) {
+			t.Fatalf("a pass has %d of %d faults", len(pass), len(nemeses(postgres{})))
 		}
 		for _, n := range pass[:len(replicationFaults())] {
 			if db := n.target(scenario{}.databases(), random); !n.first || db.copies != 3 {

@@ -1,5 +1,5 @@
 // Command jepsen-style-tests runs the built binaries on simulated hosts, with several
-// PostgreSQL groups and an HTTP service. It injects faults, orders manual operations and
+// database groups and an HTTP service. It injects faults, orders manual operations and
 // checks what the clients observed. The control plane must be linearizable. Each
 // database must have at most one primary, keep every acknowledged write, and accept
 // writes again within a bounded time while the fault persists, as must the service. A stall
@@ -51,6 +51,7 @@ func main() {
 // suite is one run.
 type suite struct {
 	seed     uint64
+	engine   engine
 	backups  bool
 	dir      string // working directory of the cluster; removed at the end
 	out      string // directory of the report
@@ -80,13 +81,14 @@ func run(ctx context.Context, args []string) (err error) {
 	lasts := fs.Duration("duration", 2*time.Minute, "how long to inject faults")
 	ipv6 := fs.Bool("ipv6", false, "use only IPv6 addresses")
 	backups := fs.Bool("backups", true, "archive the WAL, and restore the databases after the faults; needs pgBackRest")
+	mysqld := fs.String("mysql", "", "absolute path of mysqld or mariadbd, to test it instead of PostgreSQL; implies -backups=false")
 	only := fs.String("nemesis", "", "comma-separated faults to inject; empty selects all")
 	fs.Usage = func() {
 		fmt.Fprintf(fs.Output(), "usage: forestall-jepsen [flags]\n\n")
 		fs.PrintDefaults()
 		fmt.Fprintf(fs.Output(), "\nexample (one reproducible minute of two faults):\n  forestall-jepsen --seed 7 --nemesis leader-kill,disk-hung --duration 1m\n")
 		fmt.Fprintf(fs.Output(), "\nnemeses:\n")
-		for _, n := range nemeses() {
+		for _, n := range nemeses(engineOf(*mysqld)) {
 			fmt.Fprintf(fs.Output(), "  %-20s %s\n", n.name, n.description)
 		}
 	}
@@ -96,12 +98,13 @@ func run(ctx context.Context, args []string) (err error) {
 	if os.Getuid() != 0 {
 		return errors.New("creating namespaces needs root; run this as root")
 	}
-	chosen, err := choose(strings.FieldsFunc(*only, func(r rune) bool { return r == ',' }))
+	*backups = *backups && *mysqld == ""
+	chosen, err := choose(engineOf(*mysqld), strings.FieldsFunc(*only, func(r rune) bool { return r == ',' }))
 	if err != nil {
 		return err
 	}
 	if chosen = slices.DeleteFunc(chosen, func(n nemesis) bool { return n.needsBackups && !*backups }); len(chosen) == 0 {
-		return errors.New("the chosen faults need -backups")
+		return errors.New("the chosen faults need PostgreSQL and -backups")
 	}
 	if *bin, err = filepath.Abs(*bin); err != nil {
 		return err
@@ -111,7 +114,7 @@ func run(ctx context.Context, args []string) (err error) {
 	}
 	clusters := max(*lasts/perScenario, 1)
 	for i := range uint64(clusters) {
-		s := &suite{seed: *seed + i, out: *out, backups: *backups}
+		s := &suite{seed: *seed + i, engine: engineOf(*mysqld), out: *out, backups: *backups}
 		if i > 0 {
 			s.out = filepath.Join(*out, fmt.Sprint("seed-", s.seed))
 		}
@@ -143,7 +146,7 @@ func (s *suite) run(ctx context.Context, bin string, chosen []nemesis, lasts tim
 	s.dir = dir
 	fmt.Printf("seed %d (%s)\n", s.seed, scenarioOf(s.seed))
 	began := time.Now()
-	s.world, err = build(ctx, bin, dir, s.seed, ipv6, s.backups)
+	s.world, err = build(ctx, bin, dir, s.engine, s.seed, ipv6, s.backups)
 	defer func() { err = errors.Join(err, s.world.down()) }()
 	if err != nil {
 		return errors.Join(err, s.keepLogs())

@@ -58,7 +58,7 @@ type nemesis struct {
 const failover = defaultTolerance + 4*time.Second
 
 // nemeses returns all faults, those of the servers before those of the databases.
-func nemeses() []nemesis {
+func nemeses(e engine) []nemesis {
 	return slices.Concat([]nemesis{
 		{name: "none", description: "no fault (baseline)", inject: none},
 
@@ -148,10 +148,10 @@ func nemeses() []nemesis {
 		})},
 
 		// Faults of the database nodes.
-		{name: "postgres-kill", description: "SIGKILL of every postmaster on the primary's host", inject: writer(func(w *world, h string) (func() error, error) {
+		{name: e.driver() + "-kill", description: "SIGKILL of every database server's main process on the primary's host", inject: writer(func(w *world, h string) (func() error, error) {
 			all, err := w.hosts[h].Processes()
 			for _, p := range all {
-				if strings.Contains(local.Command(p.Pid), "/bin/postgres -D") {
+				if main, _ := e.process(local.Command(p.Pid)); main {
 					err = errors.Join(err, p.Signal(syscall.SIGKILL))
 				}
 			}
@@ -383,8 +383,8 @@ func (w *world) between(a, b []string, l lan.Link) (undo func() error) {
 }
 
 // choose returns the named nemeses, or all of them if names is empty.
-func choose(names []string) (chosen []nemesis, err error) {
-	all := nemeses()
+func choose(e engine, names []string) (chosen []nemesis, err error) {
+	all := nemeses(e)
 	if len(names) == 0 {
 		return all, nil
 	}

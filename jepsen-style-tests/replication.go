@@ -3,18 +3,14 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
 	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
-	"github.com/forestall/forestall/internal/localcluster"
 	"github.com/forestall/forestall/jepsen-style-tests/lan"
 	"github.com/forestall/forestall/test/history"
 )
@@ -25,8 +21,8 @@ func replicationFaults() []nemesis {
 	all := []nemesis{
 		{name: "agent-disk-hung", description: "writes to the primary's disk hang, and so do its agent's log writes", lasts: failover, inject: writer((*world).hangAgent)},
 		{name: "agent-disk-cut-off", description: "agent-disk-hung and node-cut-off at once; the disk recovers first", lasts: failover, inject: writer(hangAndCutOff)},
-		{name: "wal-full", description: "the primary's disk is full when it needs a new WAL segment", lasts: failover, inject: fillPrimaryWAL},
-		{name: "standby-wal-full", description: "a standby's disk is full when it needs a new WAL segment", lasts: failover, inject: fillStandbyWAL},
+		{name: "wal-full", description: "the primary's disk is full when its WAL or binary log must grow", lasts: failover, inject: fillPrimaryWAL},
+		{name: "standby-wal-full", description: "a standby's disk is full when its WAL or relay log must grow", lasts: failover, inject: fillStandbyWAL},
 		{name: "replay-delayed", description: "a query delays replay on each standby, then the primary's host loses power", lasts: failover, inject: delayReplay},
 		{name: "archiver-lost", description: "the primary's host cannot archive its WAL, and then loses power", lasts: failover, needsBackups: true, inject: loseArchiver},
 		{name: "switchovers", description: "an operator orders three switchovers in a row", lasts: quiet, switchovers: switchovers, inject: switchOver},
@@ -69,36 +65,6 @@ func (w *world) copiesOf(ctx context.Context, db database) (primary *forestallpb
 	return primary, standbys, err
 }
 
-// query runs SQL as the superuser on one copy, in a new session that does not wait
-// for standbys. If results are given, it scans one row into them.
-func (w *world) query(ctx context.Context, on *forestallpb.Resource, sql string, results ...any) error {
-	cfg, err := pgx.ParseConfig(dsn("postgres", on.GetAddress()) + "&synchronous_commit=local")
-	if err != nil {
-		return err
-	}
-	cfg.DialFunc = w.hosts[localcluster.Operator].Dial
-	c, err := pgx.ConnectConfig(ctx, cfg)
-	if err != nil {
-		return err
-	}
-	defer c.Close(ctx)
-	if len(results) > 0 {
-		return c.QueryRow(ctx, sql).Scan(results...)
-	}
-	_, err = c.Exec(ctx, sql)
-	return err
-}
-
-// until waits for an SQL condition to become true on one copy.
-func (w *world) until(ctx context.Context, limit time.Duration, on *forestallpb.Resource, condition string) error {
-	return local.Until(ctx, limit, fmt.Sprintf("%q on %s", condition, on.GetId()), func(ctx context.Context) (holds bool, err error) {
-		if err = w.query(ctx, on, "SELECT "+condition, &holds); !holds {
-			err = errors.Join(err, sleep(ctx, 200*time.Millisecond)) // each attempt is a login
-		}
-		return holds, err
-	})
-}
-
 func fillPrimaryWAL(ctx context.Context, w *world, db database, _ *rand.Rand) (string, func() error, error) {
 	primary, _, err := w.copiesOf(ctx, db)
 	if err != nil {
@@ -132,72 +98,24 @@ func (w *world) fillWAL(ctx context.Context, node string) (string, func() error,
 	errs := make([]error, len(copies))
 	var all sync.WaitGroup
 	for i, c := range copies {
-		all.Go(func() { errs[i] = w.exhaustWAL(ctx, c[0], c[1]) })
+		all.Go(func() { errs[i] = w.engine.exhaustLog(ctx, w, c[0], c[1]) })
 	}
 	all.Wait()
 	return node, w.hosts[node].Free, errors.Join(errs...)
-}
-
-// exhaustWAL fills the victim's disk and switches WAL segments until the victim cannot
-// write the next one. PostgreSQL first uses up the segments that it has recycled.
-func (w *world) exhaustWAL(ctx context.Context, primary, victim *forestallpb.Resource) error {
-	const segments, flushWithin = 32, 5 * time.Second
-	for n := range segments {
-		if err := w.hosts[victim.GetNode()].Fill(); err != nil { // a checkpoint may have freed space
-			return err
-		}
-		var position string
-		if err := w.query(ctx, primary, "SELECT pg_switch_wal()::text", &position); err != nil {
-			if n == 0 && primary != victim {
-				return err
-			}
-			return ctx.Err()
-		}
-		// The clients' next commit goes to the new segment.
-		flushed := "pg_last_wal_receive_lsn()"
-		if victim == primary {
-			flushed = "pg_current_wal_flush_lsn()"
-		}
-		if w.until(ctx, flushWithin, victim, fmt.Sprintf("%s > '%s'::pg_lsn + (16777216 - ('%[2]s'::pg_lsn - '0/0') %% 16777216) %% 16777216", flushed, position)) != nil {
-			return ctx.Err()
-		}
-	}
-	return fmt.Errorf("%s still writes WAL after %d segments on a full disk", victim.GetId(), segments)
 }
 
 // replayDelay is how long replay has been waiting when the primary is lost. It is longer
 // than the default tolerance, and shorter than max_standby_streaming_delay.
 const replayDelay = defaultTolerance + 2*time.Second
 
-// delayReplay blocks replay on every standby with a recovery conflict, and then cuts the
+// delayReplay blocks replay on every standby, and then cuts the
 // primary's power. The standbys have flushed all commits, but not replayed them.
 func delayReplay(ctx context.Context, w *world, db database, _ *rand.Rand) (string, func() error, error) {
 	primary, standbys, err := w.copiesOf(ctx, db)
 	if err != nil {
 		return "", nil, err
 	}
-	reporting, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	var reports sync.WaitGroup
-	endReports := func() error { cancel(); reports.Wait(); return nil }
-	err = w.query(ctx, primary, "CREATE TABLE IF NOT EXISTS report ()")
-	onStandbys := func(condition string) {
-		for _, s := range standbys {
-			if err == nil {
-				err = w.until(ctx, 20*time.Second, s, condition)
-			}
-		}
-	}
-	onStandbys("to_regclass('report') IS NOT NULL")
-	for _, s := range standbys {
-		reports.Go(func() {
-			_ = w.query(reporting, s, "SET client_connection_check_interval = 500; SELECT count(*), pg_sleep(200) FROM report") // PostgreSQL cancels it
-		})
-	}
-	onStandbys("EXISTS (SELECT FROM pg_locks WHERE relation = 'report'::regclass AND granted)")
-	if err == nil {
-		err = w.query(ctx, primary, "TRUNCATE report")
-	}
-	onStandbys("EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'startup' AND wait_event_type = 'Lock')")
+	endReports, err := w.engine.blockReplay(ctx, w, primary, standbys)
 	if err == nil {
 		err = sleep(ctx, replayDelay)
 	}

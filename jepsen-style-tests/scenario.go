@@ -60,7 +60,7 @@ const defaultTolerance, tunedTolerance = 10 * time.Second, 2 * time.Second
 
 var tunedPolicy = fmt.Sprintf("policy: {autonomy: auto, on_failure: {action: move, grace: %s}, drill_age: 0s, cool_down: 1s, hold_down: 2s}\n", tunedTolerance)
 
-// databases returns the PostgreSQL groups. There are more copies than hosts, so the groups
+// databases returns the database groups. There are more copies than hosts, so the groups
 // share hosts. A third group would overload two cores.
 func (s scenario) databases() []database {
 	first := database{id: tuned, copies: 2, port: "5432", tolerance: defaultTolerance}
@@ -76,30 +76,30 @@ func (s scenario) databases() []database {
 
 // databaseSpec returns a database's group spec. Commits are synchronous, so that no
 // failover may lose one.
-func (s scenario) databaseSpec(db database, secret, hba, listen, passFile string) string {
-	policy, routing := "", ""
+func (w *world) databaseSpec(db database, listen string) string {
+	s, driver, policy := w.scenario, w.engine.driver(), ""
+	section, routing, probe := w.engine.spec(w, db)
 	switch {
 	case db.id == tuned:
-		policy, routing = "  sync_policy: degrade_after 1s\n", ", hold_for: 5s, hold_max: 1024, pass_file: "+passFile
+		policy, routing = "  sync_policy: degrade_after 1s\n", routing+", hold_for: 5s, hold_max: 1024"
 	case db.copies == 2: // under the default policy, a pair blocks commits while one host is down
 		policy = "  sync_policy: degrade_after 5s\n"
 	}
 	spec := fmt.Sprintf(`schema: forestall.group/v1
 id: %s
 kind: database
-driver: postgres
+driver: %s
 home: east
-postgres:
+%[2]s:
   password_file: %s
-  settings: {max_connections: "100", shared_buffers: 32MB, max_wal_size: 96MB, min_wal_size: 48MB}
   sync: 1
-%s  hba: [%q]
-listen: {address: %q, nodes: [%s], protocol: postgres%s}
+%s
+listen: {address: %q, nodes: [%s], %s}
 standbys:
   - {when: {always: true}, environment: west, count: %d}
-`, db.id, secret, policy, hba, listen, strings.Join(s.routers(), ", "), routing, db.copies-1)
+`, db.id, driver, w.secret(), policy+section, listen, strings.Join(s.routers(), ", "), routing, db.copies-1)
 	if db.id == tuned && !s.noProbes {
-		spec += "probes: [{name: work, type: postgres, interval: 2s, timeout: 1s}]\n"
+		spec += "probes: [{name: work, " + probe + ", interval: 2s, timeout: 1s}]\n"
 	}
 	if db.id != tuned || s.defaultPolicy {
 		return spec + "policy: {autonomy: auto}\n"

@@ -5,11 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"strings"
 	"sync"
 	"time"
-
-	"github.com/jackc/pgx/v5"
 
 	"github.com/forestall/forestall/internal/host/local"
 	"github.com/forestall/forestall/internal/localcluster"
@@ -59,30 +56,20 @@ func overload(ctx context.Context, w *world, db database, _ *rand.Rand) (string,
 		return "", nil, err
 	}
 	h := w.hosts[primary.GetNode()]
-	cfg, err := pgx.ParseConfig(dsn(history.Role, db.fronts[0]))
-	if err != nil {
-		return h.Name, nil, err
-	}
-	cfg.DialFunc = w.hosts[localcluster.Operator].Dial
 	busy, cancel := context.WithCancel(ctx)
 	var sessions sync.WaitGroup
 	undo := func() error { cancel(); sessions.Wait(); return h.Feed() }
 	for range 16 {
-		c, err := pgx.ConnectConfig(ctx, cfg)
+		work, err := w.engine.busySession(ctx, w, db.fronts[0])
 		if err != nil {
 			return h.Name, undo, err
 		}
-		sessions.Go(func() {
-			defer c.Close(ctx)
-			for err == nil { // the patient clients report a lost primary
-				_, err = c.Exec(busy, "SELECT count(*) FROM generate_series(1, 50000)")
-			}
-		})
+		sessions.Go(func() { work(busy) }) // the patient clients report a lost primary
 	}
 	all, err := h.Processes()
 	var pids []int
 	for _, p := range all {
-		if command := local.Command(p.Pid); strings.HasPrefix(command, "postgres: ") || strings.Contains(command, "/bin/postgres -D") {
+		if main, child := w.engine.process(local.Command(p.Pid)); main || child {
 			pids = append(pids, p.Pid)
 		}
 	}
@@ -92,10 +79,10 @@ func overload(ctx context.Context, w *world, db database, _ *rand.Rand) (string,
 // patient is the lowest ID of the clients that keep one session through a router, and outwait a stall.
 const patient = 200
 
-func patientClients(l workload) (clients []history.Client) {
+func patientClients(e engine, l workload) (clients []history.Client) {
 	for i, front := range l.fronts {
 		clients = append(clients, history.Client{
-			ID: patient + i, Run: l.run, DSN: dsn(history.Role, front), Rate: 2, Timeout: time.Minute, Connections: 1, To: l.rows,
+			ID: patient + i, Run: l.run, DSN: e.dsn(front), Rate: 2, Timeout: time.Minute, Connections: 1, To: l.rows,
 		})
 	}
 	return clients

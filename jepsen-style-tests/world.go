@@ -19,7 +19,6 @@ import (
 	"github.com/forestall/forestall/internal/localcluster"
 	"github.com/forestall/forestall/jepsen-style-tests/host"
 	"github.com/forestall/forestall/jepsen-style-tests/lan"
-	"github.com/forestall/forestall/test/history"
 )
 
 var servers = []string{"s1", "s2", "s3"}
@@ -37,6 +36,7 @@ type world struct {
 	hosts       map[string]*host.Host
 	journals    map[string]*journal // of the agents
 	scenario    scenario
+	engine      engine
 	databases   []database
 	shopAddress string
 	backups     bool // the databases archive their WAL
@@ -44,8 +44,8 @@ type world struct {
 
 // build boots the hosts and starts the cluster and its groups in dir, which must be empty. The
 // caller must call down, even after an error.
-func build(ctx context.Context, bin, dir string, seed uint64, ipv6, backups bool) (*world, error) {
-	w := &world{lan: lan.New(seed), hosts: map[string]*host.Host{}, journals: map[string]*journal{}, scenario: scenarioOf(seed), backups: backups}
+func build(ctx context.Context, bin, dir string, e engine, seed uint64, ipv6, backups bool) (*world, error) {
+	w := &world{lan: lan.New(seed), hosts: map[string]*host.Host{}, journals: map[string]*journal{}, scenario: scenarioOf(seed), engine: e, backups: backups}
 	environments := w.scenario.environments()
 	names := append(slices.Concat(slices.Collect(maps.Values(environments))...), localcluster.Operator)
 	slices.Sort(names)
@@ -103,27 +103,16 @@ func build(ctx context.Context, bin, dir string, seed uint64, ipv6, backups bool
 
 // populate places all groups and waits until each has its standbys.
 func (w *world) populate(ctx context.Context) error {
-	secret, passes := w.secret(), filepath.Join(w.Dir, "callers.pgpass")
-	if err := errors.Join(os.WriteFile(secret, []byte(rand.Text()+"\n"), 0o600),
-		os.WriteFile(passes, []byte("*:*:*:"+history.Role+":unused\n"), 0o600)); err != nil { // PostgreSQL trusts these clients, so the password is unused
+	if err := errors.Join(os.WriteFile(w.secret(), []byte(rand.Text()+"\n"), 0o600), w.engine.setUp(w)); err != nil {
 		return err
 	}
 	router, wildcard := w.hosts[w.scenario.routers()[0]], "0.0.0.0"
 	if router.IPv6 {
 		wildcard = "::"
 	}
-	if w.backups {
-		if err := w.createRepository(); err != nil {
-			return err
-		}
-	}
 	var specs []string
 	for _, db := range w.databases {
-		spec := w.scenario.databaseSpec(db, secret, w.hba(), net.JoinHostPort(wildcard, db.port), passes)
-		if w.backups {
-			spec = strings.Replace(spec, "\npostgres:\n", "\npostgres:\n  pgbackrest: "+w.stanza(db)+"\n", 1)
-		}
-		specs = append(specs, spec)
+		specs = append(specs, w.databaseSpec(db, net.JoinHostPort(wildcard, db.port)))
 	}
 	for _, text := range append(specs, fmt.Sprintf(shopGroup, shop, w.Bin, net.JoinHostPort(wildcard, shopPort), strings.Join(w.scenario.routers(), ", "))+tunedPolicy) {
 		if _, err := w.Apply(ctx, text); err != nil && !errors.Is(err, context.DeadlineExceeded) { // a busy machine may need longer
@@ -135,7 +124,7 @@ func (w *world) populate(ctx context.Context) error {
 	}
 	for _, db := range w.databases {
 		if err := local.Until(ctx, time.Minute, "table in "+db.id, func(ctx context.Context) (bool, error) {
-			err := history.Prepare(ctx, dsn("postgres", db.fronts[0]), w.hosts[localcluster.Operator].Dial)
+			err := w.engine.prepare(ctx, w, db)
 			return err == nil, err
 		}); err != nil {
 			return err
@@ -152,11 +141,6 @@ func (w *world) populate(ctx context.Context) error {
 // secret returns the databases' password file.
 func (w *world) secret() string { return filepath.Join(w.Dir, "secret") }
 
-// hba returns the access rule for the suite's clients.
-func (w *world) hba() string {
-	return fmt.Sprintf("host all postgres,%s %s trust", history.Role, w.hosts[localcluster.Operator].Network())
-}
-
 const shopGroup = `schema: forestall.group/v1
 id: %s
 kind: service
@@ -171,11 +155,6 @@ listen: {address: %q, nodes: [%s]}
 standbys:
   - {when: {always: true}, environment: west}
 `
-
-// dsn returns the connection string for a role.
-func dsn(role, address string) string {
-	return "postgres://" + role + "@" + address + "/postgres?sslmode=disable"
-}
 
 // healthy waits until the cluster has fully recovered: three servers with a leader, all agents
 // connected, and all standbys of every group ready.
@@ -215,7 +194,7 @@ func (w *world) protected(ctx context.Context, group string, copies int) (active
 		case r.GetRole() == string(forestall.RoleWriter), r.GetRole() == string(forestall.RoleServing):
 			active = r
 		case r.GetRole() != string(forestall.RoleStandby) || r.GetReadyAt() == nil:
-		case g.GetSpec().GetPostgres().GetSync() == 0 || held.GetK() > 0 && slices.Contains(held.GetMembers(), r.GetId()):
+		case g.GetSpec().GetPostgres().GetSync()+g.GetSpec().GetMysql().GetSync() == 0 || held.GetK() > 0 && slices.Contains(held.GetMembers(), r.GetId()):
 			standbys = append(standbys, r)
 		}
 	}
