@@ -176,6 +176,7 @@ func database(ctx context.Context, b *bench, args []string) error {
 	b.DurationVar(&cfg.Timeout, "timeout", cfg.Timeout, "timeout of one write")
 	b.DurationVar(&cfg.Limit, "limit", cfg.Limit, "maximum time to wait for a failover")
 	b.DurationVar(&cfg.Starve, "starve", cfg.Starve, "duration of the starve fault (busy loops on every core, which must not cause a failover)")
+	b.StringVar(&cfg.MySQL, "mysql", "", "absolute path of mysqld, for the contenders mysql-pair and mysql-three")
 	b.BoolVar(&cfg.Sync, "sync", cfg.Sync, "use synchronous replication")
 	b.StringVar(&cfg.Out, "out", cfg.Out, "directory for the write histories; empty discards them")
 	if err := b.parse(args); err != nil {

@@ -1,7 +1,7 @@
 // Package db measures the outage that PostgreSQL clients see during failures and
 // switchovers, under Forestall and under Patroni. The contenders run one after another
 // on one machine, with the same clients, faults and consistency check. They are
-// measured only through their public interfaces.
+// measured only through their public interfaces. MySQL and MariaDB are measured under Forestall alone.
 package db
 
 import (
@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -78,6 +79,7 @@ type Config struct {
 	Bin        string // directory of Forestall's binaries
 	Dir        string // directory on the disk under test
 	Out        string // directory for the write histories; empty discards them
+	MySQL      string // path of the mysqld of the contenders mysql-pair and mysql-three
 	Contenders []string
 	Faults     []Fault
 	Rounds     int           // in each round, every contender goes through every fault
@@ -121,6 +123,11 @@ func contenders(cfg Config) map[string]func() Contender {
 			return o
 		}
 	}
+	for product, server := range map[string]string{"mariadb": "/usr/sbin/mariadbd", "mysql": cfg.MySQL} {
+		for name, copies := range map[string]int{product + "-pair": 2, product + "-three": 3} {
+			all[name] = func() Contender { return newMySQL(cfg.Bin, name, server, copies) }
+		}
+	}
 	return all
 }
 
@@ -135,7 +142,7 @@ func (c Config) validate() error {
 	all := contenders(c)
 	for _, name := range c.Contenders {
 		if all[name] == nil {
-			return fmt.Errorf("contender %q: use one of %s", name, strings.Join(names(), ", "))
+			return fmt.Errorf("contender %q: use one of %s", name, strings.Join(slices.Sorted(maps.Keys(all)), ", "))
 		}
 	}
 	for _, f := range c.Faults {

@@ -30,6 +30,7 @@ type forestallContender struct {
 	degrade      time.Duration // degrade_after of the recommended pair
 	lease        string        // lease_ttl; empty: the default, 4 s
 	sync         bool
+	standbys     int
 	recommended  bool // use the spec from docs/guides/postgresql.md
 	dir, front   string
 	c            *localcluster.Cluster
@@ -38,7 +39,7 @@ type forestallContender struct {
 // newForestall uses the defaults with the profile lan. With the profile fast, the Raft
 // timeouts, the grace period and the lease are as short as a single site allows.
 func newForestall(bin, profile string, sync bool) *forestallContender {
-	o := &forestallContender{bin: bin, profile: profile, grace: forestall.GroupSpec{}.DefaultGrace(), degrade: 5 * time.Second, sync: sync}
+	o := &forestallContender{bin: bin, profile: profile, grace: forestall.GroupSpec{}.DefaultGrace(), degrade: 5 * time.Second, sync: sync, standbys: 1}
 	if profile == "fast" {
 		o.grace, o.degrade, o.lease = time.Second, 2*time.Second, "2s"
 	}
@@ -69,7 +70,15 @@ func (o *forestallContender) Start(ctx context.Context, dir string) error {
 	if _, err := os.Stat(filepath.Join(postgresBin, "postgres")); err != nil {
 		return fmt.Errorf("make bench-deps installs it: %w", err)
 	}
-	if err := os.Chmod(dir, 0o711); err != nil { // the user postgres must traverse it
+	if err := o.startGroup(ctx, dir, o.document); err != nil {
+		return err
+	}
+	return o.Healthy(ctx)
+}
+
+// startGroup starts the cluster, and applies the spec that document returns.
+func (o *forestallContender) startGroup(ctx context.Context, dir string, document func(secret, passes string) string) error {
+	if err := os.Chmod(dir, 0o711); err != nil { // the database's user must traverse it
 		return err
 	}
 	o.dir = dir
@@ -86,7 +95,11 @@ func (o *forestallContender) Start(ctx context.Context, dir string) error {
 		return err
 	}
 	o.front = ports[0]
-	o.c, err = localcluster.Up(ctx, localcluster.Config{Bin: o.bin, Dir: dir, Profile: o.profile, LeaseTTL: o.lease, Agents: map[string]string{"e1": "east", "w1": "west"}})
+	agents := map[string]string{"e1": "east"}
+	for i := range o.standbys {
+		agents[fmt.Sprint("w", i+1)] = "west"
+	}
+	o.c, err = localcluster.Up(ctx, localcluster.Config{Bin: o.bin, Dir: dir, Profile: o.profile, LeaseTTL: o.lease, Agents: agents})
 	if err != nil {
 		return err
 	}
@@ -98,10 +111,10 @@ func (o *forestallContender) Start(ctx context.Context, dir string) error {
 		return err
 	}
 	// On a busy machine Apply can time out. Healthy waits longer.
-	if _, err := o.c.Apply(ctx, o.document(secret, passes)); err != nil && !errors.Is(err, context.DeadlineExceeded) {
-		return fmt.Errorf("create the PostgreSQL group: %w", err)
+	if _, err := o.c.Apply(ctx, document(secret, passes)); err != nil && !errors.Is(err, context.DeadlineExceeded) {
+		return fmt.Errorf("create the group: %w", err)
 	}
-	return o.Healthy(ctx)
+	return nil
 }
 
 // recommendedPair is the manual's spec, with the clients' login and the profile's timers.
@@ -151,24 +164,26 @@ policy: {autonomy: auto, autonomy_for: {failover: auto}, on_failure: {action: mo
 `, group, secret, history.Role, waits, o.front, passes, o.grace)
 }
 
-// writer returns the active resource. It fails unless a standby is ready and no operation is
+// writer returns the active resource. It fails unless every standby is ready and no operation is
 // running.
 func (o *forestallContender) writer(ctx context.Context) (active *forestallpb.Resource, err error) {
 	g, err := o.c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: group})
 	if err != nil {
 		return nil, err
 	}
-	standby := false
+	ready := 0
 	for _, r := range g.GetGroup().GetResources() {
 		switch r.GetState() {
 		case string(forestall.Active):
 			active = r
 		case string(forestall.Standby):
-			standby = standby || r.GetReadyAt() != nil
+			if r.GetReadyAt() != nil {
+				ready++
+			}
 		}
 	}
 	kept := !o.sync || g.GetGroup().GetSync().GetHeld().GetK() > 0
-	if active == nil || !standby || !kept || g.GetGroup().GetOperation() != "" {
+	if active == nil || ready < o.standbys || !kept || g.GetGroup().GetOperation() != "" {
 		return nil, fmt.Errorf("%v: %s", g.GetGroup().GetResources(), g.GetDecision().GetReason())
 	}
 	return active, nil
@@ -184,6 +199,10 @@ func (o *forestallContender) Healthy(ctx context.Context) error {
 }
 
 func (o *forestallContender) Aim(ctx context.Context, f Fault) (Strike, error) {
+	return o.aim(ctx, f, func(r *forestallpb.Resource) (int, error) { return o.postmasterAt(r.GetNode(), r.GetAddress()) })
+}
+
+func (o *forestallContender) aim(ctx context.Context, f Fault, serverPID func(*forestallpb.Resource) (int, error)) (Strike, error) {
 	r, err := o.writer(ctx)
 	if err != nil {
 		return nil, err
@@ -194,7 +213,7 @@ func (o *forestallContender) Aim(ctx context.Context, f Fault) (Strike, error) {
 			return nil, err
 		}, nil
 	}
-	pid, err := o.postmasterAt(r.GetNode(), r.GetAddress())
+	pid, err := serverPID(r)
 	if err != nil {
 		return nil, err
 	}

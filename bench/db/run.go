@@ -66,8 +66,11 @@ func runTrial(ctx context.Context, cfg Config, c Contender, f Fault, name string
 	if err := c.Healthy(ctx); err != nil {
 		return run, fmt.Errorf("before the fault: %w", err)
 	}
-	clients, admin := dsn(history.Role, c.Writer()), dsn("postgres", c.Writer())
-	if err := retry(ctx, cfg.Limit, "table", func(ctx context.Context) error { return history.Prepare(ctx, admin, nil) }); err != nil {
+	var clients string
+	if err := retry(ctx, cfg.Limit, "table", func(ctx context.Context) (err error) {
+		clients, err = prepare(ctx, c)
+		return err
+	}); err != nil {
 		return run, err
 	}
 	file, err := historyFile(cfg, name)
@@ -174,6 +177,14 @@ func runTrial(ctx context.Context, cfg Config, c Contender, f Fault, name string
 	}
 	run.evaluate(h, struck, end, heal != nil, before)
 	return run, nil
+}
+
+// prepare creates the clients' table and role, and returns their connection string.
+func prepare(ctx context.Context, c Contender) (string, error) {
+	if m, ok := c.(*mysqlContender); ok {
+		return m.prepare(ctx)
+	}
+	return dsn(history.Role, c.Writer()), history.Prepare(ctx, dsn("postgres", c.Writer()), nil)
 }
 
 // briefly returns a Strike that heals its fault after stallFor.
