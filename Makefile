@@ -238,18 +238,19 @@ smoke: test/smoke/testdata/grpc-js/node_modules/.stamp ## Run the built programs
 	go test -vet=off -tags grpcnotrace,smoke -count=1 -timeout 20m $(SMOKE) ./test/smoke/...
 
 # Each run prints its SEED, which repeats the same faults. NEMESIS is a comma-separated
-# list of faults; see `bin/forestall-jepsen -h`.
+# list of faults; see `bin/forestall-jepsen -h`. tools/make/mysql.mk describes DATABASE.
 jepsen: bin/ahead
-jepsen jepsen-short: build
+jepsen jepsen-short: DATABASE ?= postgres
+jepsen jepsen-short: build deps-database
 	@$(if $(filter true,$(BACKUPS)),tools/apt-get.sh pgbackrest:pgbackrest)
 	go build -o bin/forestall-jepsen ./jepsen-style-tests
-	bin/forestall-jepsen -seed $(SEED) -duration $(DURATION) -nemesis '$(NEMESIS)' -backups=$(BACKUPS)
+	bin/forestall-jepsen -seed $(SEED) -duration $(DURATION) -nemesis '$(NEMESIS)' -backups=$(BACKUPS) -mysql '$(MYSQLD)'
 jepsen: DURATION ?= 2h
-jepsen: BACKUPS ?= true
-jepsen: ## Inject host, disk and network faults for DURATION (2h) and check client histories (root)
+jepsen: BACKUPS ?= $(if $(MYSQLD),false,true)
+jepsen: ## Inject host, disk and network faults for DURATION (2h) and check client histories (root; DATABASE=mariadb or mysql)
 jepsen-short: DURATION ?= 2m
 jepsen-short: BACKUPS ?= false
-jepsen-short: NEMESIS ?= leader-kill,leader-cut-off,disk-hung,power-lost,environment-cut-off,postgres-kill,agent-kill,node-lost,standby-stall,node-unreachable
+jepsen-short: NEMESIS ?= leader-kill,leader-cut-off,disk-hung,power-lost,environment-cut-off,$(if $(MYSQLD),mysql,postgres)-kill,agent-kill,node-lost,standby-stall,node-unreachable
 jepsen-short: ## Run jepsen for 2 minutes with a subset of the faults (root)
 
 # The test hosts share one clock, so clock skew is simulated by binaries whose time.Now
@@ -316,10 +317,11 @@ demo-faults: build ## Inject gradual faults that last SPEEDS (30s,90s) and recor
 
 # Prints a table, and writes histories and JSON results to bin/bench-failover. A round
 # takes over 15 minutes, mostly for Patroni's timers; BENCH='-contenders forestall-fast'
-# takes three.
-bench-failover: build bench-deps ## Compare PostgreSQL failover with Patroni over ROUNDS rounds (1; use 20 for stable figures)
+# takes three. DATABASE=mariadb or mysql measures a switchover and a lost host of that server instead.
+bench-failover: DATABASE ?= postgres
+bench-failover: build deps-database $(if $(MYSQLD),,bench-deps) ## Compare PostgreSQL failover with Patroni over ROUNDS rounds (1; use 20 for stable figures)
 	@mkdir -p bin/bench-failover
-	go run ./bench db -rounds $(ROUNDS) -out bin/bench-failover $(BENCH) > bin/bench-failover/results.jsonl
+	go run ./bench db -rounds $(ROUNDS) -out bin/bench-failover $(if $(MYSQLD),$(BENCH_MYSQL)) $(BENCH) > bin/bench-failover/results.jsonl
 
 .PHONY: demo-rollout
 demo-rollout: build ## Demonstrate a successful rollout and an automatic rollback (2 minutes)
