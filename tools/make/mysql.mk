@@ -19,7 +19,8 @@ deps-database:
 test-mysql: ## Test MariaDB, or DATABASE=mysql, under host and replication faults (root; RUN selects tests)
 test-mysql-short: ## Create a MariaDB group, switch over, fail over and rejoin (root)
 test-mysql test-mysql-short: DATABASE ?= mariadb
+test-mysql test-mysql-short: PARALLEL ?= 5
 test-mysql test-mysql-short: build deps-database
 	@tools/apt-get.sh ip:iproute2 mkfs.ext4:e2fsprogs
-	go test -vet=off -tags grpcnotrace,smoke -count=1 -v -timeout 30m -parallel 5 $(if $(filter %-short,$@),-short) -run='$(RUN)' ./jepsen-style-tests/mysql \
+	go test -vet=off -tags grpcnotrace,smoke -count=1 -v -timeout 30m -parallel $(PARALLEL) $(if $(filter %-short,$@),-short) -run='$(RUN)' ./jepsen-style-tests/mysql \
 		-server '$(or $(MYSQLD),$(error DATABASE=$(DATABASE): use mariadb or mysql))'
