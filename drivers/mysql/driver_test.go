@@ -1,6 +1,7 @@
 package mysql
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -8,12 +9,15 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/conformance"
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/db/binlog"
 	"github.com/forestall/forestall/internal/host/procset"
+	"github.com/forestall/forestall/internal/testkit/need"
 	"github.com/forestall/forestall/probes"
 	probe "github.com/forestall/forestall/probes/mysql"
 )
@@ -175,4 +179,43 @@ func TestDelayedStandbyKeepsItsDelayAcrossFailover(t *testing.T) {
 	b.crash()
 	c.promote()
 	c.hasAll(w)
+}
+
+func TestBackupOnStandbyIsLeftAlone(t *testing.T) {
+	a, b := newLab(t).pair()
+	backup, _ := b.session("STOP REPLICA SQL_THREAD", "FLUSH NO_WRITE_TO_BINLOG TABLES WITH READ LOCK")
+	a.acknowledges(a.write(1, 3), 3)
+	b.until("is ready, but not preferred", func(o forestall.Observed) bool { return o.Ready && strings.Contains(o.Data.Mismatch, "applier") })
+	b.probes(probes.Pass, "applier")
+	rejoined := make(chan error, 1)
+	go func() { // as when its lag exceeds the limit
+		_, err := b.try((*Driver).Provision, with(a))
+		rejoined <- err
+	}()
+	must(t, errors.Join(backup.Exec(t.Context(), "DO SLEEP(3)"), backup.Exec(t.Context(), "UNLOCK TABLES")))
+	must(t, <-rejoined)
+	b.expect(allRows, a.sql(allRows))
+}
+
+func TestSwitchoverFromFullBinlogDiskLosesNothing(t *testing.T) {
+	l := newLab(t)
+	need.Root(t, "mounting a small file system")
+	a, b, disk := l.node("a"), l.node("b"), filepath.Join(l.Dir, "disk")
+	must(t, errors.Join(os.Mkdir(disk, 0o755), unix.Mount("tmpfs", disk, "tmpfs", 0, "size=4m")))
+	t.Cleanup(func() { must(t, unix.Unmount(disk, unix.MNT_DETACH)) })
+	a.configure(func(m *forestall.MySQLSpec) { m.BinlogDir = disk })
+	a.do((*Driver).Provision)
+	a.do((*Driver).Activate)
+	a.sql(appSchema...)
+	b.join(a)
+	a.waitFor(b)
+	w := a.acknowledges(a.write(4, 1e6), 20)
+	contains(t, os.WriteFile(filepath.Join(disk, "filler"), make([]byte, 4<<20), 0o600), "no space")
+	written := a.until("reports the fault", func(o forestall.Observed) bool { return o.Fault == forestall.FaultNoSpace && o.Data.Received.Known() }).Data.Received
+	b.until("has all that the primary reports", func(o forestall.Observed) bool { return o.Data.Received.Contains(written) })
+	a.switchOver(b)
+	b.hasAll(w)
+	must(t, os.Remove(filepath.Join(disk, "filler")))
+	a.join(b)
+	a.expect(allRows, b.sql(allRows))
 }

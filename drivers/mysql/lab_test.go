@@ -338,7 +338,10 @@ func (n *node) blockedWrites(clients int) *writers {
 
 func (n *node) acknowledgesNone(w *writers) {
 	n.t.Helper()
-	if w.Wait(); w.count.Load() > 0 {
+	var ended atomic.Bool
+	go func() { w.Wait(); ended.Store(true) }()
+	n.eventually(func() string { return unless(ended.Load(), "the writes on %s are still waiting", n.ref.Resource) })
+	if w.count.Load() > 0 {
 		n.t.Errorf("%s acknowledged %d writes", n.ref.Resource, w.count.Load())
 	}
 }

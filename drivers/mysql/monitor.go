@@ -66,8 +66,8 @@ func (s *server) observeRunning(ctx context.Context, p *process, o *forestall.Ob
 	case err != nil:
 		o.ReadyWhy = "the server does not respond: " + err.Error()
 	case primary:
-		o.Version, o.Data, o.Ready = st.server["version"], s.primaryState(st), true
-		if o.ReadyWhy = fmt.Sprintf("writer at %s", st.replayed()); st.server.On("read_only") && st.sync.lacksStandbys() {
+		o.Version, o.Data, o.Ready = st.server["version"], s.primaryState(st, s.flushed(ctx, p, st)), true
+		if o.ReadyWhy = fmt.Sprintf("writer at %s", o.Data.Replayed); st.server.On("read_only") && st.sync.lacksStandbys() {
 			o.ReadyWhy += ", read-only until a synchronous standby connects"
 		}
 	default:
@@ -104,8 +104,32 @@ func (s *server) recentStatus(ctx context.Context, p *process) (status, error) {
 	}
 }
 
-func (s *server) primaryState(st status) *forestall.DataState {
-	data := &forestall.DataState{Role: forestall.RoleWriter, Received: st.replayed(), Replayed: st.replayed(), Synchronous: st.sync.connected}
+// flushed returns a position that the primary's standbys can reach. The server numbers a transaction before it
+// writes it, and a full or hung disk must not look like a stalled standby.
+func (s *server) flushed(ctx context.Context, p *process, st status) forestall.Position {
+	switch {
+	case st.sync.stalledFor > 0:
+		return st.replayed()
+	case !s.r.MariaDB:
+		return st.position(st.committed)
+	}
+	ctx, cancel := context.WithTimeout(ctx, monitorTimeout/4)
+	defer cancel()
+	_ = p.flush.Run(ctx, func(ctx context.Context) error { // until it returns, the previous position applies
+		err := s.exec(ctx, "SHOW MASTER STATUS") // waits for the write in progress
+		if err == nil {
+			p.flushed.Store(new(st.replayed()))
+		}
+		return err
+	})
+	if p.flushed.Load() == nil && p.disk.Failing() { // the agent has just started
+		return st.replayed().TimelineStart()
+	}
+	return *cmp.Or(p.flushed.Load(), new(st.replayed()))
+}
+
+func (s *server) primaryState(st status, at forestall.Position) *forestall.DataState {
+	data := &forestall.DataState{Role: forestall.RoleWriter, Received: at, Replayed: at, Synchronous: st.sync.connected}
 	data.Waits, data.Unsynchronous = s.syncInEffect(st.sync)
 	// The server does not report who has acknowledged. That is only certain if it needs every connected member.
 	if len(st.sync.connected) == s.r.Sync.K && st.sync.stalledFor == 0 && data.Waits != nil && data.Waits.K > 0 {
@@ -129,6 +153,9 @@ func (s *server) standbyState(p *process, st status) *forestall.DataState {
 		data.Lag = forestall.Duration(time.Duration(st.replica.Int("seconds_behind_source")) * time.Second)
 	}
 	data.Mismatch = dbserver.JoinWarnings(describeDivergence(p, st), *cmp.Or(p.mismatch.Load(), new(string)))
+	if st.locked || st.replica != nil && !st.applying() {
+		data.Mismatch = dbserver.JoinWarnings(data.Mismatch, "the applier thread is stopped or waits for a lock, as during a backup")
+	}
 	return data
 }
 
@@ -151,8 +178,8 @@ func (s *server) whyUnready(p *process, st status) string {
 	case source == "":
 	case describeDivergence(p, st) != "":
 		return describeDivergence(p, st)
-	case !st.applying():
-		return "the applier thread has stopped: " + cmp.Or(st.replica["last_sql_error"], "no error")
+	case !st.applying() && st.replica["last_sql_error"] != "": // backup tools stop it without an error
+		return "the applier thread has failed: " + st.replica["last_sql_error"]
 	case st.source() == "":
 		return fmt.Sprintf("not receiving from %s: %s", source, cmp.Or(st.replica["last_io_error"], st.replica["replica_io_state"], "the receiver thread has stopped"))
 	case st.source() != source:

@@ -181,7 +181,7 @@ func (in *inspection) dialect(mysql, mariaDB string) string {
 func (in *inspection) checkNetwork() {
 	v := in.variables
 	if in.Port != 0 && v.Int("port") != int64(in.Port) {
-		in.block("port", drivers.NeedsReload, "the server listens on port "+v["port"], "correct the port in mysql.adopt or mysql.adopt_replicas")
+		in.block("port", drivers.NeedsReload, "the server listens on port "+v["port"], "set port: "+v["port"]+" in its entry in mysql.adopt or mysql.adopt_replicas")
 	}
 	const remedy = "let the server listen on the node's address, so that standbys and probes can connect"
 	switch bound := v["bind_address"]; {
@@ -253,7 +253,7 @@ func (in *inspection) checkContents(ctx context.Context) {
 	if found := in.list(ctx, tables+"create_options REGEXP 'ENCRYPT(ION|ED).?=.?Y'"); found != "" {
 		in.block("encryption", drivers.NeedsReload, "encrypted tables: "+found, "encrypt the volume instead; Forestall does not copy keys")
 	}
-	if found := in.list(ctx, tables+"(table_schema, table_name) NOT IN (SELECT table_schema, table_name FROM information_schema.statistics WHERE index_name = 'PRIMARY')"); found != "" {
+	if found := in.list(ctx, tables+"(table_schema, table_name) NOT IN (SELECT table_schema, table_name FROM information_schema.columns WHERE column_key = 'PRI')"); found != "" {
 		in.note("primary_keys", "tables without a primary key: "+found, "add one; a standby may scan the table for each changed row, which delays a failover")
 	}
 	if found := in.list(ctx, "SELECT CONCAT(user, '@', host) FROM mysql.user WHERE super_priv = 'Y' AND host <> 'localhost'"); found != "" {

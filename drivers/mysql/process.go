@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers/internal/background"
 	"github.com/forestall/forestall/drivers/internal/dbserver"
 	"github.com/forestall/forestall/drivers/internal/diskcheck"
@@ -101,6 +102,8 @@ type process struct {
 	idle           chan *session
 	disk           diskcheck.Checker
 	query, commit  background.Check
+	flush          background.Check
+	flushed        atomic.Pointer[forestall.Position]
 	latest         atomic.Pointer[status]
 	relay          atomic.Pointer[relayScan]
 	mismatch       atomic.Pointer[string] // what a standby could not take over from the primary

@@ -16,6 +16,7 @@ import (
 	"github.com/forestall/forestall/drivers/internal/dbserver"
 	"github.com/forestall/forestall/drivers/internal/prereq"
 	"github.com/forestall/forestall/internal/db/binlog"
+	"github.com/forestall/forestall/internal/db/mysqllogin"
 )
 
 // errDiverged means that a standby cannot reach the state of its source through replication.
@@ -37,21 +38,20 @@ func (s *server) rejoin(ctx context.Context) error {
 // rollBackUnsent handles a former primary. Its crash recovery would commit transactions that no standby has
 // received. MariaDB can roll them back instead, along with some that the new primary has.
 func (s *server) rollBackUnsent(ctx context.Context) error {
-	if !s.r.Writer && !s.r.Fenced {
+	if !s.r.Writer && !s.r.Fenced || !s.r.MariaDB || s.running() != nil {
 		return nil
 	}
 	src, err := s.querySource(ctx, s.ref.Source)
 	if err != nil {
 		return err
 	}
-	// A server skips the events that have its own ID, and it may need some of them again.
-	if err := s.change(func(r *record) { r.ServerID, r.Shared = newServerID(), src.Config }); err != nil {
-		return err
-	}
-	if !s.r.MariaDB || s.running() != nil || len(s.r.Final) > 0 && src.applied.Contains(s.r.Final) {
+	if len(s.r.Final) > 0 && src.applied.Contains(s.r.Final) {
 		return nil
 	}
 	if unsent, err := s.saveTransactions(ctx, s.paths().Binlog, src.applied, true); len(unsent) == 0 || err != nil {
+		return err
+	}
+	if err := s.renewServerID(); err != nil { // its later GTIDs must not stand for these, which a standby may have
 		return err
 	}
 	return s.startWith(ctx, "--init-rpl-role=SLAVE")
@@ -95,11 +95,34 @@ func (s *server) follow(keepRelayLog bool) func(context.Context) error {
 		case st.writer.Int("timeline") < src.writer.Int("oldest_timeline"):
 			return fmt.Errorf("%w: the primary had errant transactions when it was promoted", errDiverged)
 		}
-		if err := s.unblocked(ctx, s.enforceRole, func(ctx context.Context) error { return s.connect(ctx, src.link, src.upstream, keep) }); err != nil {
+		if err := s.attach(ctx, st, src, keep); err != nil {
 			return err
 		}
 		return s.awaitCatchUp(ctx, src)
 	}
+}
+
+// attach connects the standby to src. It leaves the clients of one that is already connected alone.
+func (s *server) attach(ctx context.Context, st status, src source, keep bool) error {
+	if keep && s.uses(st, src.link) && st.source() != "" {
+		return poll(ctx, func() (bool, error) {
+			err := s.connect(ctx, src.link, src.upstream, true)
+			if mysqllogin.Code(err) == mysqllogin.LockWaitTimeout {
+				return false, nil
+			}
+			return true, err
+		})
+	}
+	if len(s.r.Own.Minus(st.applied)) > 0 { // a server skips the events that have its own ID
+		if err := s.renewServerID(); err != nil {
+			return err
+		}
+	}
+	return s.unblocked(ctx, s.enforceRole, func(ctx context.Context) error { return s.connect(ctx, src.link, src.upstream, keep) })
+}
+
+func (s *server) renewServerID() error {
+	return s.change(func(r *record) { r.ServerID = newServerID() })
 }
 
 // setRelayLogAside stops the applier before it reaches transactions that the source lacks, and saves them.

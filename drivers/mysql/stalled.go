@@ -106,7 +106,7 @@ func (s *server) abandonCommits(ctx context.Context) error {
 	if err := s.ensure(ctx, setting{"tx_read_only", "ON"}); err != nil {
 		return err
 	}
-	const block = "SET GLOBAL read_only = ON" // it holds back new writes while it waits for its lock
+	block := s.dialect("SET GLOBAL super_read_only = ON", "SET GLOBAL read_only = ON") // it holds back new writes while it waits for its lock
 	blocked := make(chan error, 1)
 	go func(s server) { blocked <- s.exec(ctx, block) }(*s)
 	err := poll(ctx, func() (bool, error) {

@@ -21,10 +21,13 @@ type status struct {
 	replica  mysqllogin.Row // SHOW REPLICA STATUS; nil without a source
 	upstream history        // of the primary
 
-	applied  binlog.Set // on a primary, also the commits that wait for a standby
-	received binlog.Set // applied, and the complete transactions in the relay log
-	errant   binlog.Set // written on a standby; in neither of the other sets
-	sync     syncStatus // only on the primary
+	locked bool // a client's lock blocks the applier
+
+	committed binlog.Set // exact only on MySQL
+	applied   binlog.Set // on a primary, also the commits in progress
+	received  binlog.Set // applied, and the complete transactions in the relay log
+	errant    binlog.Set // written on a standby; in neither of the other sets
+	sync      syncStatus // only on the primary
 }
 
 func (st status) position(of binlog.Set) forestall.Position {
@@ -78,6 +81,7 @@ func queryStatus(ctx context.Context, c *session) (st status, err error) {
 	if st.applied, err = binlog.Parse(st.server["applied"], committing); err != nil {
 		return st, err
 	}
+	st.committed, _ = binlog.Parse(st.server["applied"])
 	relayed := st.replica["retrieved_gtid_set"]
 	if st.tracksRelayLog() {
 		relayed = st.replica["gtid_io_pos"]
@@ -108,6 +112,11 @@ func (s *server) status(ctx context.Context) (st status, err error) {
 	if s.r.MariaDB && !st.tracksRelayLog() {
 		relayed, err := s.scanRelayLog(ctx)
 		st.received = st.received.Union(relayed)
+		return st, err
+	}
+	if !st.caughtUp() {
+		waiting, err := s.sessions(ctx, func(row mysqllogin.Row) bool { return row["user"] == "system user" && waitsForLock(row) })
+		st.locked = len(waiting) > 0
 		return st, err
 	}
 	return st, nil

@@ -167,6 +167,9 @@ func (s *server) changeSyncSet(ctx context.Context, before forestall.SyncSet) er
 	case want.K > 1 && before.K > 1: // a former and a new member must never form a quorum
 		steps = []func(context.Context) error{s.expelOthers, s.awaitRemainingMembers, s.admitMembers, s.publish, s.awaitMembers, s.setWait}
 	}
+	if err := s.ensure(ctx, adminWrites); err != nil { // see abandonCommits
+		return err
+	}
 	if err := inOrder(ctx, steps...); err != nil {
 		return err
 	}

@@ -62,8 +62,10 @@ func checkRole(ctx context.Context, login mysqllogin.Login) (string, error) {
 		return "", err
 	case replica == nil:
 		return "warning: the server is read-only; a query succeeded", nil
-	case !replica.On("replica_io_running") || !replica.On("replica_sql_running"):
+	case !replica.On("replica_io_running") || replica["last_sql_error"] != "":
 		return "", probes.Unclear(errors.New("the standby is not replicating; check the primary, the network and the standby's status"))
+	case !replica.On("replica_sql_running"):
+		return "warning: the applier thread is stopped; the standby is receiving", nil
 	default:
 		return fmt.Sprintf("replicating, with %d bytes to apply", mysqllogin.Unapplied(replica)), nil
 	}

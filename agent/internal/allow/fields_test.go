@@ -149,7 +149,7 @@ func TestEverySpecFieldIsClassified(t *testing.T) {
 func strictPolicy() Policy {
 	return Policy{Node: "n1", Address: "192.0.2.1", WorkloadUser: "nobody", Lists: Lists{
 		Programs: []string{"/opt/shop"}, Users: []string{"shop"}, Files: []string{"/etc/shop"}, Units: []string{"shop"},
-		Listen: []string{"192.0.2.1:8000"}, Connect: []string{"192.0.2.0/24:8000", "192.0.2.0/24:22", "192.0.2.0/24:5432"},
+		Listen: []string{"192.0.2.1:8000"}, Connect: []string{"192.0.2.0/24:8000", "192.0.2.0/24:22", "192.0.2.0/24:5432", "192.0.2.0/24:3306"},
 	}}
 }
 

@@ -52,7 +52,7 @@ func TestEveryDeclaredSyntaxHasScanner(t *testing.T) {
 
 func TestUnknownSyntaxCountsAsShell(t *testing.T) {
 	var refs list
-	refs.scan(forestall.GroupSpec{}, forestall.RestrictedValue{Field: "mysql.settings", Syntax: "my.cnf"})
+	refs.scan(forestall.GroupSpec{}, forestall.RestrictedValue{Field: "oracle.settings", Syntax: "init.ora"})
 	if len(refs) != 1 || refs[0].Kind != Program || refs[0].Name != shell {
 		t.Errorf("got %+v", refs)
 	}
