@@ -149,6 +149,9 @@ func (s *server) standbyState(p *process, st status) *forestall.DataState {
 	if st.received.Count() >= s.r.Floor {
 		data.Received = st.position(st.received)
 	}
+	if st.cannotApply() { // a failover then compares its relay log, but does not try to promote it
+		data.Replayed = forestall.Position{}
+	}
 	if !st.caughtUp() {
 		data.Lag = forestall.Duration(time.Duration(st.replica.Int("seconds_behind_source")) * time.Second)
 	}
@@ -179,7 +182,7 @@ func (s *server) whyUnready(p *process, st status) string {
 	case describeDivergence(p, st) != "":
 		return describeDivergence(p, st)
 	case !st.applying() && st.replica["last_sql_error"] != "": // backup tools stop it without an error
-		return "the applier thread has failed: " + st.replica["last_sql_error"]
+		return "the applier thread has failed: " + st.replica["last_sql_error"] + "; if the primary is lost, correct that and run START REPLICA SQL_THREAD"
 	case st.source() == "":
 		return fmt.Sprintf("not receiving from %s: %s", source, cmp.Or(st.replica["last_io_error"], st.replica["replica_io_state"], "the receiver thread has stopped"))
 	case st.source() != source:

@@ -12,7 +12,6 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers/internal/dbserver"
 	"github.com/forestall/forestall/drivers/internal/prereq"
 	"github.com/forestall/forestall/internal/db/binlog"
@@ -137,7 +136,7 @@ func (s *server) setRelayLogAside(ctx context.Context) (st status, src source, e
 	return st, src, cmp.Or(err, s.change(func(r *record) { r.History.Since = math.MaxInt64 }))
 }
 
-// awaitCatchUp waits until the standby has received what the source had, and is ready.
+// awaitCatchUp waits until the standby is ready and has applied what the source had, unless its applier must wait.
 func (s *server) awaitCatchUp(ctx context.Context, src source) error {
 	p, why := s.running(), ""
 	if p == nil {
@@ -154,7 +153,7 @@ func (s *server) awaitCatchUp(ctx context.Context, src source) error {
 			return false, errDiverged
 		case !st.applying() || !st.receiving():
 			return false, errBroken
-		case why == "" && st.received.Contains(src.applied) && (s.ref.Tier != forestall.Warm || st.applied.Contains(src.applied)):
+		case why == "" && st.received.Contains(src.applied) && (st.applied.Contains(src.applied) || st.locked || src.link.Delay > 0):
 			s.register(ctx, src, st.replica["relay_source_log_file"])
 			return true, nil
 		case time.Since(checked) > time.Second: // the synchronous standby set may have changed

@@ -271,3 +271,18 @@ func TestKillQueryAcknowledgesOnlyOnMariaDB(t *testing.T) {
 	a.crash()
 	a.acknowledgesNone(w)
 }
+
+func TestStandbyThatCannotApplyIsNoCandidateAndIsCopied(t *testing.T) {
+	a, b := newLab(t).pair()
+	b.sql("STOP REPLICA SQL_THREAD")
+	a.acknowledges(a.write(4, 50), 200)
+	a.sql("SET sql_log_bin = 0", "INSERT INTO app.t (id) VALUES (-1)", "SET sql_log_bin = 1", "BEGIN",
+		"INSERT INTO app.t (id) SELECT -1e6 * x.id - y.id FROM app.t x, app.t y WHERE x.id > 0", "DELETE FROM app.t WHERE id < 0", "COMMIT")
+	b.sql("START REPLICA SQL_THREAD")
+	o := b.until("reports the error", func(o forestall.Observed) bool { return strings.Contains(o.ReadyWhy, "has failed") })
+	if contains(t, o.ReadyWhy, "app.t"); o.Data.Replayed.Known() || !o.Data.Received.Known() {
+		t.Errorf("it must count in a comparison, but not as a candidate: %+v", o.Data)
+	}
+	contains(t, b.join(a), "is kept in")
+	b.expect(allRows, a.sql(allRows))
+}

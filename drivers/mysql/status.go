@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
@@ -41,6 +42,12 @@ func (st status) position(of binlog.Set) forestall.Position {
 func (st status) replayed() forestall.Position { return st.position(st.applied) }
 func (st status) applying() bool               { return st.replica.On("replica_sql_running") }
 func (st status) caughtUp() bool               { return st.applied.Contains(st.received) }
+
+// cannotApply reports whether the applier has failed for a reason other than a client's lock.
+func (st status) cannotApply() bool {
+	const deadlock = 1213
+	return !st.applying() && !st.caughtUp() && !slices.Contains([]int64{0, mysqllogin.LockWaitTimeout, deadlock}, st.replica.Int("last_sql_errno"))
+}
 
 // receiving is also true while the receiver is connecting.
 func (st status) receiving() bool { return cmp.Or(st.replica["replica_io_running"], "No") != "No" }
@@ -106,6 +113,10 @@ func (s *server) status(ctx context.Context) (st status, err error) {
 	})
 	if st.upstream = s.r.History; err != nil || s.r.Link.Source == "" {
 		return st, err
+	}
+	if !s.r.MariaDB && st.replica["last_sql_error"] != "" { // the coordinator's error only refers to those of the workers
+		causes, _ := s.texts(ctx, "SELECT last_error_message FROM performance_schema.replication_applier_status_by_worker WHERE last_error_number > 0 ORDER BY last_error_timestamp")
+		st.replica["last_sql_error"] = append(causes, st.replica["last_sql_error"])[0]
 	}
 	st.errant = st.applied.From(st.server["identity"]).Minus(s.r.Own)
 	st.applied, st.received = st.applied.Minus(st.errant), st.received.Minus(st.errant)
