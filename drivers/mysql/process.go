@@ -108,6 +108,7 @@ type process struct {
 	relay          atomic.Pointer[relayScan]
 	mismatch       atomic.Pointer[string] // what a standby could not take over from the primary
 	diverged       atomic.Pointer[string] // a standby's GTIDs that the primary lacks
+	reconnecting   atomic.Bool            // a change of the connection was interrupted
 	servedRequests sync.Map               // the copy requests, by session ID
 
 	mu           sync.Mutex // guards the fields below

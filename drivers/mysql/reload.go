@@ -122,10 +122,12 @@ func (s *server) keepUp(ctx context.Context, p *process) error {
 		return nil
 	}
 	p.diverged.Store(nil)
-	if (s.r.Link != src.link || s.r.History != src.upstream) && st.applying() {
+	if (s.r.Link != src.link || s.r.History != src.upstream || p.reconnecting.Load()) && !st.cannotApply() {
+		p.reconnecting.Store(true)
 		if err := s.connect(ctx, src.link, src.upstream, s.r.Link.acknowledges() || !s.r.MariaDB); err != nil {
 			return err
 		}
+		p.reconnecting.Store(false)
 	}
 	s.register(ctx, src, st.replica["relay_source_log_file"])
 	return s.inherit(ctx, p)

@@ -286,3 +286,25 @@ func TestStandbyThatCannotApplyIsNoCandidateAndIsCopied(t *testing.T) {
 	contains(t, b.join(a), "is kept in")
 	b.expect(allRows, a.sql(allRows))
 }
+
+func TestInterruptedChangeOfAccountIsCompleted(t *testing.T) {
+	l := newLab(t)
+	a, b := l.primary(), l.node("b")
+	b.join(a)
+	b.mu.Lock()
+	synchronized := make(chan error, 1)
+	go func() {
+		_, err := a.try(synchronize(1, b))
+		synchronized <- err
+	}()
+	a.expect("SELECT state LIKE '%forestall_sync%' FROM forestall.shared", "1")
+	for limit := time.Millisecond; limit < 300*time.Millisecond; limit += limit / 10 { // a task cancels a reload
+		_ = within(t.Context(), limit, func(ctx context.Context) error {
+			_, err := l.Driver.Reload(ctx, b.ref)
+			return err
+		})
+	}
+	b.mu.Unlock()
+	must(t, <-synchronized)
+	a.acknowledges(a.write(1, 1), 1)
+}

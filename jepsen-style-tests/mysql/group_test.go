@@ -41,6 +41,8 @@ type group struct {
 	rows    *history.Recorder
 	stops   []context.CancelFunc // one for each client
 	running sync.WaitGroup
+
+	oneMember bool // only one standby may be synchronous
 }
 
 // newGroup boots a host for each copy.
@@ -177,8 +179,11 @@ func (g *group) awaitProtected() {
 				ready++
 			}
 		}
-		if ready < len(g.nodes)-1 || state.GetProtection().GetState() != "protected" || state.GetOperation() != "" {
-			return fmt.Errorf("%d standbys are ready; %v; operation %q", ready, state.GetProtection(), state.GetOperation())
+		// A strict group with one synchronous standby keeps its data, but would block after a failover.
+		protection := state.GetProtection()
+		safe := protection.GetState() == "protected" || g.oneMember && state.GetSync().GetHeld().GetK() > 0
+		if ready < len(g.nodes)-1 || !safe || state.GetOperation() != "" {
+			return fmt.Errorf("%d standbys are ready; %v; operation %q", ready, protection, state.GetOperation())
 		}
 		return nil
 	})

@@ -129,6 +129,7 @@ func unacknowledgedTransaction(t *testing.T, g *group) {
 
 // shutdownWithoutStandby shuts a strict primary's host down while commits wait for the standby.
 func shutdownWithoutStandby(t *testing.T, g *group) {
+	g.oneMember = true
 	g.create("")
 	primary, standby := g.nodes[0], g.nodes[1]
 	for _, address := range []string{g.front, g.copyOn(primary).GetAddress()} { // these clients outwait the shutdown
@@ -289,6 +290,7 @@ func purgedBinlogs(t *testing.T, g *group) {
 
 // readsAndStandbyOptions covers the read-only address, a drill, and no_sync and delayed standbys.
 func readsAndStandbyOptions(t *testing.T, g *group) {
+	g.oneMember = true
 	g.start("", "", "no_sync: true", "delay: 20s")
 	primary, synchronous, asynchronous, delayed := g.nodes[0], g.nodes[1], g.nodes[2], g.nodes[3]
 	g.sql(primary, "CREATE DATABASE recent")
