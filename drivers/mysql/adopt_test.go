@@ -26,6 +26,9 @@ func (l *lab) operated(name, options string) (*node, forestall.MySQLAdoptSpec) {
 	n.address = owned.Address(n.ref.Host, port)
 	options = fmt.Sprintf("[mysqld]\r\ndatadir = %s/data\nsocket = %[1]s/socket\ntmpdir = %[1]s\nlog_error = %[1]s/error.log\nbind_address = 127.0.0.1\nport = %d\nserver_id = %[2]d\n"+
 		"innodb_log_file_size = 8M\nloose_mysqlx = OFF\nskip_name_resolve\n", dir, port) + strings.ReplaceAll(options, "$DIR", dir)
+	if packaged := "/etc/mysql/mariadb.conf.d/50-server.cnf"; isMariaDB() && exists(packaged) {
+		options = "!include " + packaged + "\n[mysqld]\npid_file = " + dir + "/pid\n" + options
+	}
 	must(l.t, os.WriteFile(n.optionFile(), []byte(options), 0o644))
 	cmd := exec.Command(program, "--defaults-file="+n.optionFile(), "--initialize-insecure")
 	if isMariaDB() {

@@ -8,7 +8,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -98,14 +97,20 @@ func (d *Driver) Check(spec forestall.GroupSpec) error {
 	switch v, err := d.versionOf(m.Server, a); {
 	case err != nil:
 		faults.AddMissing("mysql.server", m.Server, "%v", err)
-	case v.mariaDB && m.Sync > 1: // a running group keeps its set, and can still fail over
-		faults.AddMissing("mysql.sync", strconv.Itoa(m.Sync), "%v", errOneAcknowledgment)
 	case v.mariaDB:
 		if _, err := exec.LookPath(toolPath(m.Server, "mariadb-backup")); err != nil {
 			faults.AddMissing("mysql.server", m.Server, "install mariadb-backup on this node, which copies standbys")
 		}
 	}
 	return faults.Err()
+}
+
+// checkSync is not part of Check, so that a running group can still restart and rejoin its servers.
+func (s *server) checkSync(context.Context) error {
+	if s.r.MariaDB && s.spec.Sync > 1 {
+		return prereq.Field("mysql.sync", errOneAcknowledgment)
+	}
+	return nil
 }
 
 // checkProduct rejects a program that would damage the data.

@@ -37,6 +37,7 @@ func (s *server) copy(ctx context.Context, replaces bool) error {
 		return err
 	}
 	s.register(ctx, src, "")
+	tooSlow := s.checkCopyTime(ctx)
 	retire := sync.OnceValues(func() (bool, error) { return s.retireData(ctx, replaces) })
 	if st, _ := s.status(ctx); st.source() != s.ref.Source || !s.r.Link.acknowledges() {
 		keep, err := retire()
@@ -46,6 +47,9 @@ func (s *server) copy(ctx context.Context, replaces bool) error {
 		if err != nil {
 			return err
 		}
+	}
+	if tooSlow != nil {
+		return tooSlow
 	}
 	staging := s.staging()
 	defer os.RemoveAll(staging)
@@ -102,9 +106,16 @@ func (s *server) retireData(ctx context.Context, exists bool) (keep bool, _ erro
 	return unknown != nil || len(unsaved) > 0 || st.replica["last_sql_error"] != "", err
 }
 
-// hasRoomForCopy reports whether the file system of dir can hold the resource's data once more.
-func (s *server) hasRoomForCopy(dir string) bool {
-	var size int64
+// checkCopyTime rejects a copy that a rejoin has no time for. The leader then adds a new standby, whose copy may take a day.
+func (s *server) checkCopyTime(ctx context.Context) error {
+	needed := time.Duration(s.dataSize()/int64(s.spec.CopyRate)) * time.Second
+	if end, ok := ctx.Deadline(); ok && needed > time.Until(end) {
+		return fmt.Errorf("a new copy takes about %v at mysql.copy_rate, which is too long for a rejoin; the standby must be replaced: %w", needed, forestall.ErrRefused)
+	}
+	return nil
+}
+
+func (s *server) dataSize() (size int64) {
 	at := s.paths()
 	_ = filepath.WalkDir(at.Data, func(path string, e fs.DirEntry, err error) error { // unreadable files do not count
 		if err == nil && !strings.HasPrefix(path, at.Binlog+".") && !strings.HasPrefix(path, at.RelayLog+".") {
@@ -114,8 +125,13 @@ func (s *server) hasRoomForCopy(dir string) bool {
 		}
 		return nil
 	})
+	return size
+}
+
+// hasRoomForCopy reports whether the file system of dir can hold the resource's data once more.
+func (s *server) hasRoomForCopy(dir string) bool {
 	var space unix.Statfs_t
-	return unix.Statfs(dir, &space) != nil || float64(space.Bavail)*float64(space.Bsize) > 1.1*float64(size)
+	return unix.Statfs(dir, &space) != nil || float64(space.Bavail)*float64(space.Bsize) > 1.1*float64(s.dataSize())
 }
 
 func errNoRoom(dir string) error {

@@ -219,3 +219,17 @@ func TestSwitchoverFromFullBinlogDiskLosesNothing(t *testing.T) {
 	a.join(b)
 	a.expect(allRows, b.sql(allRows))
 }
+
+// BenchmarkSynchronousCommit measures the cost of syncing each event of the relay log.
+func BenchmarkSynchronousCommit(b *testing.B) {
+	primary, standby := newLab(b).pair()
+	c, _ := primary.session()
+	for _, events := range []string{"1", "10000"} {
+		standby.sql("SET GLOBAL sync_relay_log = " + events)
+		b.Run("sync_relay_log="+events, func(b *testing.B) {
+			for b.Loop() {
+				must(b, c.Exec(b.Context(), "INSERT INTO app.t (id) VALUES (?)", lastID.Add(1)))
+			}
+		})
+	}
+}

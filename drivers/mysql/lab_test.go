@@ -48,15 +48,17 @@ func must(t testing.TB, err error) {
 // lab runs one group. It plays the agents, and its test plays the leader.
 type lab struct {
 	*conformance.Bench[*Driver]
-	t     *testing.T
+	t     testing.TB
 	epoch uint64
 }
 
 func newDriver() *Driver { return New(Config{Log: slog.New(slog.DiscardHandler)}) }
 
-func newLab(t *testing.T) *lab {
+func newLab(t testing.TB) *lab {
 	t.Helper()
-	t.Parallel()
+	if test, ok := t.(*testing.T); ok {
+		test.Parallel()
+	}
 	need.Program(t, program)
 	l := &lab{Bench: conformance.NewBench(t, New(Config{Log: slog.New(slog.NewTextHandler(t.Output(), nil))}), program, "MariaDB or MySQL"), t: t, epoch: 1}
 	l.Use(t, forestall.GroupSpec{

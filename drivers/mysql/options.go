@@ -125,11 +125,13 @@ func (s *server) validateSettings(ctx context.Context, options map[string]string
 		return err
 	}
 	scratch := s.dir.At("run", "validate")
+	const name = "validate.cnf"
 	defer os.RemoveAll(scratch)
-	if err := cmp.Or(s.makeDir(scratch, 0o700), s.account.Write(scratch, "my.cnf", []byte("[mysqld]\n"+s.optionLines("", options)))); err != nil {
+	defer os.Remove(s.dir.At("conf", name))
+	if err := cmp.Or(s.makeDir(scratch, 0o700), s.account.Write(s.dir.Conf(), name, []byte("[mysqld]\n"+s.optionLines("", options)))); err != nil {
 		return err
 	}
-	args := append([]string{"--defaults-file=" + filepath.Join(scratch, "my.cnf"), "--datadir=" + scratch}, strings.Fields(s.dialect("--validate-config", "--help --verbose"))...)
+	args := append([]string{"--defaults-file=" + s.dir.At("conf", name), "--datadir=" + scratch}, strings.Fields(s.dialect("--validate-config", "--help --verbose"))...)
 	if err := run(s.tool(ctx, s.spec.Server, args...)); err != nil {
 		return fmt.Errorf("correct mysql.settings, which the server rejects: %w", err)
 	}

@@ -116,7 +116,7 @@ func (s *server) commitEpoch(ctx context.Context) error {
 		return err
 	}
 	h, oldest := historyIn(st.writer), uint32(st.writer.Int("oldest_timeline"))
-	if st.writer["resource"] == string(s.ref.Resource) {
+	if st.writer["resource"] == string(s.ref.Resource) && h.Timeline >= s.r.History.Timeline {
 		err = s.exec(ctx, "UPDATE forestall.writer SET epoch = ?", s.ref.Epoch)
 	} else {
 		h.Timeline, h.Since = max(h.Timeline, s.r.History.Timeline)+1, st.applied.Union(st.errant).Count()

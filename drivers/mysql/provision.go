@@ -90,7 +90,7 @@ func (s *server) prepareNew(ctx context.Context) error {
 	if err := s.change(func(r *record) { r.MariaDB = v.mariaDB }); err != nil {
 		return err
 	}
-	return inOrder(ctx, s.layOut, s.storePassword, s.acceptSettings)
+	return inOrder(ctx, s.checkSync, s.layOut, s.storePassword, s.acceptSettings)
 }
 
 // clearData removes the data and logs that the driver has created, and gives the server a new identity.

@@ -30,7 +30,7 @@ func (d *Driver) Reload(ctx context.Context, ref drivers.Ref) ([]forestall.Pendi
 	if err := s.maintain(ctx, p); err != nil && ctx.Err() == nil { // Monitor reports its effects
 		d.cfg.Log.Info("periodic maintenance failed", "group", ref.Group, "resource", ref.Resource, "err", err)
 	}
-	if err := inOrder(ctx, s.checkProduct, s.rotatePassword, s.acceptSettings); err != nil {
+	if err := inOrder(ctx, s.checkProduct, s.rotatePassword, s.checkSync, s.acceptSettings); err != nil {
 		return nil, ref.Wrap("reload", err)
 	}
 	pending, err := s.applySettings(ctx)

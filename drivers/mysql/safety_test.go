@@ -283,6 +283,11 @@ func TestStandbyThatCannotApplyIsNoCandidateAndIsCopied(t *testing.T) {
 	if contains(t, o.ReadyWhy, "app.t"); o.Data.Replayed.Known() || !o.Data.Received.Known() {
 		t.Errorf("it must count in a comparison, but not as a candidate: %+v", o.Data)
 	}
+	_, err := b.try((*Driver).Provision, with(a), func(r *drivers.Ref) {
+		r.Spec.MySQL = new(*r.Spec.MySQL)
+		r.Spec.MySQL.CopyRate = 1 << 10
+	})
+	contains(t, err, "too long for a rejoin")
 	contains(t, b.join(a), "is kept in")
 	b.expect(allRows, a.sql(allRows))
 }

@@ -145,7 +145,9 @@ func (d *Driver) Synchronize(ctx context.Context, ref drivers.Ref, want forestal
 func (s *server) storeSyncSet(want forestall.SyncSet) error {
 	want, err := dbserver.NormalizeSyncSet(s.ref, want)
 	if err == nil && s.r.MariaDB && want.K > 1 {
-		err = prereq.Field("mysql.sync", errOneAcknowledgment)
+		if want.K = 1; s.isPrimary() { // a promotion must not fail for that
+			err = prereq.Field("mysql.sync", errOneAcknowledgment)
+		}
 	}
 	if err != nil {
 		return err
