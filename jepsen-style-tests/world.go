@@ -39,7 +39,8 @@ type world struct {
 	engine      engine
 	databases   []database
 	shopAddress string
-	backups     bool // the databases archive their WAL
+	backups     bool      // the databases archive their WAL
+	recovered   time.Time // when the servers last recovered from lost state
 }
 
 // build boots the hosts and starts the cluster and its groups in dir, which must be empty. The

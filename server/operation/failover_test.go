@@ -279,3 +279,18 @@ func TestUnreportedRestartLeavesTheRouteInTheNewEpoch(t *testing.T) {
 		t.Errorf("the restart is %s, and the route has epoch %d of %d", w.newest().State, g.Route.Epoch, g.Epoch)
 	}
 }
+
+func TestFailoverStopsPeerGrantsIfAgentCannotConfirmExit(t *testing.T) {
+	w := database(t)
+	w.failsafe, w.agents["e1"].slow[forestall.VerbFence] = true, time.Hour // its disk hangs
+	for range 20 {
+		w.step()
+	}
+	w.procs["shop-1"].running = false
+	w.step()
+	if w.resource("shop-1").Health != forestall.HealthFailed {
+		w.must(fsm.Transition{Resource: "shop-1", Trigger: fsm.TriggerFail, Hard: true})
+	}
+	w.move(forestall.Failover, fsm.ActorPlanner)
+	w.wantPrimary("shop-2", 30*time.Second)
+}

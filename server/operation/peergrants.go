@@ -69,8 +69,8 @@ func (r run) stopGrantsTasks(writer forestall.Resource) []forestall.Task {
 	if best, _, _ := r.successor(); best.ID == "" && !r.s.Replaceable(r.g) || r.s.CheckStopsWithoutGrants(writer, "") == nil {
 		return nil
 	}
-	if s := r.v.Seen[writer.ID]; s.Running == "no" && r.now.Sub(s.At) <= freshFor {
-		return nil // the writer's own agent is reporting, and will confirm the stop
+	if s := r.v.Seen[writer.ID]; s.Running == "no" && r.now.Sub(s.At) <= freshFor && r.now.Sub(StepStart(r.op)) <= freshFor {
+		return nil // the writer's own agent is reporting, and confirms the stop at once unless its disk hangs
 	}
 	var tasks []forestall.Task
 	for _, m := range members {
