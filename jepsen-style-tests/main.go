@@ -121,7 +121,7 @@ func run(ctx context.Context, args []string) (err error) {
 		// A violation in one cluster must not shorten the run.
 		failed := s.run(ctx, *bin, chosen, *lasts/clusters, *ipv6)
 		if failed != nil {
-			fmt.Printf("seed %d failed\n", s.seed)
+			fmt.Printf("seed %d failed: %v\n", s.seed, failed)
 		}
 		if err = errors.Join(err, failed); ctx.Err() != nil {
 			break

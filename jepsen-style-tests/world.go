@@ -175,9 +175,24 @@ func (w *world) healthy(ctx context.Context, limit time.Duration) error {
 				return false, err
 			}
 		}
-		_, _, err = w.protected(ctx, shop, 2)
+		if _, _, err = w.protected(ctx, shop, 2); err != nil {
+			err = errors.Join(err, w.cancelShopSwitchover(ctx))
+		}
 		return err == nil, err
 	})
+}
+
+// cancelShopSwitchover ends a predictive move that a fault has caused, because its canary and ramp take many minutes.
+func (w *world) cancelShopSwitchover(ctx context.Context) error {
+	r, err := w.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: shop})
+	if err != nil || r.GetGroup().GetOperation() == "" {
+		return err
+	}
+	running, err := w.GetOperation(ctx, &forestallpb.GetOperationRequest{Id: r.GetGroup().GetOperation()})
+	if op := running.GetOperation(); op.GetKind() == string(forestall.Switchover) && op.GetState() == string(forestall.Running) {
+		_, err = w.CancelOperation(ctx, &forestallpb.CancelOperationRequest{Id: op.GetId(), Reason: "the fault has ended"})
+	}
+	return err
 }
 
 // protected returns a group's active resource and its ready standbys, which for a database
