@@ -20,14 +20,13 @@ func Block(t *testing.T, path string) (resume func()) {
 		t.Fatal(err)
 	}
 	resume = sync.OnceFunc(func() {
-		reader, err := os.OpenFile(staged, os.O_RDONLY|syscall.O_NONBLOCK, 0)
+		aside := staged + ".fifo" // once the write resumes, the name may belong to the next one
+		moved := os.Rename(staged, aside)
+		reader, err := os.OpenFile(aside, os.O_RDONLY|syscall.O_NONBLOCK, 0)
 		if err == nil {
-			if err = os.Remove(staged); errors.Is(err, os.ErrNotExist) { // the failed write has removed it
-				err = nil
-			}
 			t.Cleanup(func() { _ = reader.Close() })
 		}
-		if err != nil {
+		if err = errors.Join(moved, err, os.Remove(aside)); err != nil {
 			t.Error(err)
 		}
 	})
