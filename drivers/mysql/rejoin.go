@@ -153,8 +153,8 @@ func (s *server) awaitCatchUp(ctx context.Context, src source) error {
 			return false, errDiverged
 		case !st.applying() || !st.receiving():
 			return false, errBroken
-		case why == "" && st.received.Contains(src.applied) && (st.applied.Contains(src.applied) || st.locked || src.link.Delay > 0):
-			s.register(ctx, src, st.replica["relay_source_log_file"])
+		case why == "" && st.neededLog() != "" && st.received.Contains(src.applied) && (st.applied.Contains(src.applied) || st.locked || src.link.Delay > 0):
+			s.register(ctx, src, st.neededLog())
 			return true, nil
 		case time.Since(checked) > time.Second: // the synchronous standby set may have changed
 			checked = time.Now()

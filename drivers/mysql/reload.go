@@ -129,6 +129,6 @@ func (s *server) keepUp(ctx context.Context, p *process) error {
 		}
 		p.reconnecting.Store(false)
 	}
-	s.register(ctx, src, st.replica["relay_source_log_file"])
+	s.register(ctx, src, cmp.Or(st.neededLog(), src.registered["binlog"]))
 	return s.inherit(ctx, p)
 }

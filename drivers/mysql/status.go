@@ -60,6 +60,11 @@ func (st status) source() string {
 	return net.JoinHostPort(st.replica["source_host"], st.replica["source_port"])
 }
 
+// neededLog returns the source's oldest binary log that the standby may fetch again. It is empty until the source has responded.
+func (st status) neededLog() string {
+	return cmp.Or(st.replica["relay_source_log_file"], st.replica["source_log_file"])
+}
+
 func (st status) lag() forestall.Bytes {
 	if st.caughtUp() {
 		return 0
