@@ -24,6 +24,7 @@ var errOneAcknowledgment = errors.New("use 0 or 1: MariaDB cannot wait for sever
 type syncStatus struct {
 	values     mysqllogin.Row         // the variables and counters, with normalized names
 	connected  []forestall.ResourceID // the members that are connected with their own accounts
+	live       int                    // the replicas that may acknowledge; the server also counts killed ones
 	strangers  []string               // the other replicas, if any of them acknowledges commits
 	stalledFor time.Duration          // how long commits have waited without an acknowledgment
 	locked     bool                   // a client's lock blocks the test commit
@@ -37,7 +38,7 @@ func (y syncStatus) required() int {
 
 // lacksStandbys reports whether a commit could not be acknowledged now.
 func (y syncStatus) lacksStandbys() bool {
-	return y.enabled() && int(y.values.Int("rpl_semi_sync_source_clients")) < y.required()
+	return y.enabled() && min(y.live, int(y.values.Int("rpl_semi_sync_source_clients"))) < y.required()
 }
 
 func (s *server) querySync(ctx context.Context, c *session) (y syncStatus, err error) {
@@ -52,6 +53,9 @@ func (s *server) querySync(ctx context.Context, c *session) (y syncStatus, err e
 	sessions, err := c.Query(ctx, "SHOW PROCESSLIST")
 	acknowledging := y.values.Int("rpl_semi_sync_source_clients")
 	for _, row := range sessions {
+		if isReplica(row) && row["user"] != mysqllogin.User && row["user"] != replicaAccount {
+			y.live++
+		}
 		switch user := row["user"]; {
 		case user == mysqllogin.User:
 			y.locked = y.locked || waitsForLock(row)
