@@ -30,10 +30,8 @@ func (s *suite) awaitGroups(ctx context.Context, n nemesis, r *round, l load, in
 	if n.environment {
 		databases = survivors(databases, s.world.scenario.environmentOf(r.Whom))
 	}
-	// Servers that have lost their state assume that the longest lease is outstanding (docs/adr/0327).
-	outstanding := s.world.recovered.Add(forestall.LeaseExpiryWait(forestall.MaxLease)).Sub(injected)
 	for _, db := range databases {
-		groups = append(groups, awaited{db.id, max(db.tolerance, outstanding) + recoveryTime, func() bool { return available(db.routed(), db.rows.Now()-quiet) }})
+		groups = append(groups, awaited{db.id, db.tolerance + recoveryTime, func() bool { return available(db.routed(), db.rows.Now()-quiet) }})
 	}
 	for {
 		down := slices.DeleteFunc(slices.Clone(groups), func(g awaited) bool { return g.serves() })

@@ -99,7 +99,6 @@ func rollBackServers(ctx context.Context, w *world, db database, _ *rand.Rand) (
 	if err := errors.Join(w.supervise(), sleep(ctx, failover), w.acceptGroups(ctx)); err != nil {
 		return whom, nil, err
 	}
-	w.recovered = time.Now()
 	after, err := w.primaries(ctx)
 	if err == nil && after != before {
 		err = fmt.Errorf("the primaries were %s before the rollback, and are %s", before, after)

@@ -39,8 +39,7 @@ type world struct {
 	engine      engine
 	databases   []database
 	shopAddress string
-	backups     bool      // the databases archive their WAL
-	recovered   time.Time // when the servers last recovered from lost state
+	backups     bool // the databases archive their WAL
 }
 
 // build boots the hosts and starts the cluster and its groups in dir, which must be empty. The
