@@ -387,7 +387,7 @@ func (n *node) startOutside(optionFile string) {
 	must(n.t, cmd.Start())
 	n.t.Cleanup(func() { _, _ = cmd.Process.Kill(), cmd.Wait() })
 	n.eventually(func() string {
-		_, err := mysqllogin.Open(n.t.Context(), mysqllogin.Login{Address: n.socket(), User: "nobody"})
+		_, err := mysqllogin.Open(n.t.Context(), mysqllogin.Login{Address: n.socket(), User: "unknown"})
 		return unless(mysqllogin.Code(err) != 0, "start: %v", err)
 	})
 }

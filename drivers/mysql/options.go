@@ -13,7 +13,7 @@ import (
 	"github.com/forestall/forestall/internal/lazyregexp"
 )
 
-// writeBlock holds the options that keep a server from accepting writes, whoever starts it. It is also
+// writeBlock holds the options that keep a server from accepting writes after any start. It is also
 // stored in the option files of adopted servers, and must not change.
 const writeBlock = `
 # Forestall manages this server. These options block writes after a start outside Forestall.

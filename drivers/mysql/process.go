@@ -28,7 +28,7 @@ func isServer(q procset.Proc) bool {
 	return strings.HasPrefix(name, "mysqld") && !strings.HasPrefix(name, "mysqldump") || name == "mariadbd"
 }
 
-// servesFrom reports whether q is a server with this data directory, whoever has started it.
+// servesFrom reports whether q is a server with this data directory, even one started outside Forestall.
 func servesFrom(q procset.Proc, data string) bool { return q.Directory() == data && isServer(q) }
 
 // members returns the servers of several places, and the tools that the driver runs for them.

@@ -132,7 +132,7 @@ func (s *server) setRelayLogAside(ctx context.Context) (st status, src source, e
 	if st, src, err = s.compare(ctx, s.ref.Source); err == nil {
 		_, err = s.saveTransactions(ctx, s.paths().RelayLog, src.applied, false)
 	}
-	// The source is not the history that the standby knew, so what it had is no floor.
+	// The discarded transactions cannot be fetched again. An invalid History makes raiseFloor reset the floor.
 	return st, src, cmp.Or(err, s.change(func(r *record) { r.History.Since = math.MaxInt64 }))
 }
 
