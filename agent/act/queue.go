@@ -53,7 +53,7 @@ func (q *Queue) Start() bool {
 }
 
 // YieldsTo reports whether a running task is cancelled in favour of the next one. A
-// fence cancels everything but a fence. A failover, restart or removal does not wait for a
+// fence cancels everything but a fence. A failover, restart, removal or new attempt does not wait for a
 // provision, which may hang on a lost source. Background tasks yield to any other
 // kind of task, except a change of the synchronous standby set.
 func YieldsTo(running, next forestall.TaskVerb) bool {
@@ -67,7 +67,7 @@ func YieldsTo(running, next forestall.TaskVerb) bool {
 	case running == forestall.VerbMigrate:
 		return next == forestall.VerbSettle
 	case running == forestall.VerbProvision:
-		return next == forestall.VerbActivate || next == forestall.VerbRestart || next == forestall.VerbWithhold || next == forestall.VerbDeprovision
+		return next == forestall.VerbActivate || next == forestall.VerbRestart || next == forestall.VerbWithhold || next == forestall.VerbDeprovision || next == running
 	}
 	return slices.Contains([]forestall.TaskVerb{verbReload, forestall.VerbDrill, forestall.VerbPrepare, forestall.VerbSynchronize, forestall.VerbWithhold, forestall.VerbAsk}, running) &&
 		next != running && next != forestall.VerbSynchronize

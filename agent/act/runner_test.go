@@ -392,6 +392,7 @@ func TestTaskPreemptionRules(t *testing.T) {
 		{forestall.VerbProvision, forestall.VerbActivate, true},
 		{forestall.VerbProvision, forestall.VerbWithhold, true},
 		{forestall.VerbProvision, forestall.VerbDrill, false},
+		{forestall.VerbProvision, forestall.VerbProvision, true},
 		{forestall.VerbActivate, forestall.VerbProvision, false},
 	} {
 		if YieldsTo(c.running, c.next) != c.gives {

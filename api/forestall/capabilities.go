@@ -37,6 +37,9 @@ type Capabilities struct {
 	SingleThreaded bool `json:"-"`
 	// StandbysResync is true if a standby replaces its data with that of a primary that has less.
 	StandbysResync bool `json:"-"`
+	// RejoinCopies is true if a former primary often needs a whole new copy. A rejoin then has the
+	// time limit of a copy, and the driver limits its other waits.
+	RejoinCopies bool `json:"-"`
 	// Volatile is true if the group's resources keep no log of their writes, so that a
 	// crashed one restarts empty or from an older snapshot.
 	Volatile bool `json:"-"`

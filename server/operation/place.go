@@ -44,7 +44,7 @@ func (r run) preProvision() Step {
 			return r.retryWithBackoff(verb, failure)
 		case failure != "":
 			return r.abort("provisioning failed: %s", failure)
-		case !done && t.Timeout.D() == copyWithin && min(r.waited(), r.now.Sub(r.v.Progressed)) > provisionWithin:
+		case !done && r.copyStalled(t):
 			return r.abort("provisioning failed: no progress for %s (last: %q)", provisionWithin, res.Message)
 		case !done && r.destinationAgentGone():
 			return r.abort("provisioning failed: the agent on %s stopped reporting", r.dst.Node)
@@ -137,6 +137,11 @@ func provisionLimit(spec forestall.GroupSpec, op forestall.Operation) time.Durat
 		return copyWithin
 	}
 	return allowStart(spec, provisionWithin)
+}
+
+// copyStalled reports whether a task with the time limit of a copy has stopped making progress.
+func (r run) copyStalled(t forestall.Task) bool {
+	return t.Timeout.D() == copyWithin && min(r.waited(), r.now.Sub(r.v.Progressed)) > provisionWithin
 }
 
 // destinationAgentGone reports whether the destination's agent has been disconnected for

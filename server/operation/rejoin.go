@@ -53,9 +53,17 @@ func (r run) isRejoin() bool {
 	return slices.ContainsFunc(r.op.Steps, func(st forestall.StepRecord) bool { return st.Name == "rejoin" })
 }
 
+// rejoinLimit returns the timeout of a rejoin's task.
+func rejoinLimit(spec forestall.GroupSpec) time.Duration {
+	if spec.Capabilities().RejoinCopies {
+		return copyWithin
+	}
+	return allowStart(spec, provisionWithin)
+}
+
 // runRejoin runs the provision task of a rejoin.
 func (r run) runRejoin() Step {
-	t := r.task(forestall.VerbProvision, r.dst, r.startLimit(provisionWithin))
+	t := r.task(forestall.VerbProvision, r.dst, rejoinLimit(r.spec))
 	t.Source, t.From, t.Sync = r.sourceAddress(), r.copySource(), r.initialSyncSet()
 	if r.hasFixedMembers() && (r.dst.Health == forestall.HealthFailed || r.dst.Tier == forestall.Hot) {
 		t.How = forestall.FenceImmediate // kill it if it does not respond
@@ -72,6 +80,8 @@ func (r run) runRejoin() Step {
 		return do(r.end())
 	case !done && !r.hasFixedMembers() && !r.rejoinsExternal() && (r.src.Health == forestall.HealthFailed || !r.src.IsActive()):
 		return r.failRejoin("the primary %s failed during the rejoin: %s", r.src.ID, r.src.Reason)
+	case !done && r.copyStalled(t):
+		return r.failRejoin("no progress for %s (last: %q)", provisionWithin, res.Message)
 	case !done && r.destinationAgentGone():
 		return r.failRejoin("the agent on %s stopped reporting", r.dst.Node)
 	case !done:

@@ -3,6 +3,7 @@ package operation
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/server/fsm"
@@ -24,5 +25,30 @@ func TestFailedRejoinNamesPrimaryThatIsNotServing(t *testing.T) {
 		if op := w.newest(); op.State != forestall.FailedOperation || strings.HasPrefix(op.Error, fsm.PrimaryNotServing) == serving {
 			t.Errorf("serving %t: %s: %s", serving, op.State, op.Error)
 		}
+	}
+}
+
+func TestRejoinThatCopiesRunsWhileItMakesProgress(t *testing.T) {
+	w := newWorld(t, forestall.Single)
+	spec := w.group().Spec
+	spec.Driver, spec.MySQL = "mysql", &forestall.MySQLSpec{}
+	w.setSpec(spec)
+	w.place("shop-1", "e1", "east", "")
+	w.place("shop-2", "w1", "west", "shop-1")
+	if err := w.start(forestall.PreProvision, fsm.ActorPlanner, func(op *forestall.Operation) {
+		op.Source, op.Destination, op.Node, op.Environment, op.Tier = "shop-1", "shop-2", "w1", "west", forestall.Hot
+	}); err != nil {
+		t.Fatal(err)
+	}
+	w.advance(w.newest().ID)
+	later := w.now.Add(time.Hour)
+	for idle, runs := range map[time.Duration]bool{time.Minute: true, provisionWithin + time.Second: false} {
+		w.v.Progressed = later.Add(-idle)
+		if step := Next(w.s, w.newest().ID, w.v, later); (len(step.Tasks) > 0) != runs {
+			t.Errorf("after %s without progress: %+v", idle, step)
+		}
+	}
+	if StepDeadline(w.s, w.newest()).Before(later) {
+		t.Error("the rejoin counts as stuck")
 	}
 }

@@ -43,6 +43,9 @@ func StepDeadline(s fsm.State, op forestall.Operation) time.Time {
 	if op.Step == string(forestall.VerbProvision) || copiesData(op) {
 		return StepStart(op).Add(provisionLimit(g.Spec, op) + taskSlack)
 	}
+	if op.Step == "rejoin" && g.Spec.Capabilities().RejoinCopies {
+		return StepStart(op).Add(copyWithin + taskSlack)
+	}
 	if op.Rollout != nil {
 		soak := op.Rollout.Soak
 		verb, _, _ := strings.Cut(op.Step, "-")
