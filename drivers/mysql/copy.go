@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/drivers/internal/dbserver"
 	"github.com/forestall/forestall/drivers/internal/prereq"
 	"github.com/forestall/forestall/internal/db/binlog"
 	"github.com/forestall/forestall/internal/db/mysqllogin"
@@ -37,7 +38,6 @@ func (s *server) copy(ctx context.Context, replaces bool) error {
 		return err
 	}
 	s.register(ctx, src, "")
-	tooSlow := s.checkCopyTime(ctx)
 	retire := sync.OnceValues(func() (bool, error) { return s.retireData(ctx, replaces) })
 	if st, _ := s.status(ctx); st.source() != s.ref.Source || !s.r.Link.acknowledges() {
 		keep, err := retire()
@@ -47,9 +47,6 @@ func (s *server) copy(ctx context.Context, replaces bool) error {
 		if err != nil {
 			return err
 		}
-	}
-	if tooSlow != nil {
-		return tooSlow
 	}
 	staging := s.staging()
 	defer os.RemoveAll(staging)
@@ -73,6 +70,9 @@ func (s *server) copy(ctx context.Context, replaces bool) error {
 	}
 	if err := inOrder(ctx, s.layOut, s.start, s.resetCopy(src.applied)); err != nil {
 		return err
+	}
+	if replaces {
+		return within(ctx, resumeWithin, s.follow(false))
 	}
 	return s.follow(false)(ctx)
 }
@@ -104,15 +104,6 @@ func (s *server) retireData(ctx context.Context, exists bool) (keep bool, _ erro
 	}
 	unsaved := st.applied.Latest().Union(st.errant).Minus(src.applied).Minus(saved)
 	return unknown != nil || len(unsaved) > 0 || st.replica["last_sql_error"] != "", err
-}
-
-// checkCopyTime rejects a copy that a rejoin has no time for. The leader then adds a new standby, whose copy may take a day.
-func (s *server) checkCopyTime(ctx context.Context) error {
-	needed := time.Duration(s.dataSize()/int64(s.spec.CopyRate)) * time.Second
-	if end, ok := ctx.Deadline(); ok && needed > time.Until(end) {
-		return fmt.Errorf("a new copy takes about %v at mysql.copy_rate, which is too long for a rejoin; the standby must be replaced: %w", needed, forestall.ErrRefused)
-	}
-	return nil
 }
 
 func (s *server) dataSize() (size int64) {
@@ -162,8 +153,28 @@ func (s *server) fetch(ctx context.Context, src source, staging string) (err err
 	return err
 }
 
+// keepData moves the data of the stopped server aside, unless the copy goes elsewhere.
+func (s *server) keepData() error {
+	if ad := s.r.Adopted; ad != nil && ad.Replaceable {
+		return s.vacateAdopted(true)
+	} else if ad != nil {
+		return nil
+	}
+	kept := s.dir.At(discardedDir, "data")
+	if err := cmp.Or(os.MkdirAll(filepath.Dir(kept), 0o700), os.RemoveAll(kept), os.Rename(s.dir.Data(), kept), dbserver.SyncDir(filepath.Dir(kept))); err != nil {
+		return err
+	}
+	s.warn("the former data may have changes that the primary lacks, and is kept in %s", kept)
+	return nil
+}
+
 // install makes the copy in staging the data directory of the stopped server.
 func (s *server) install(ctx context.Context, staging string, keep bool) error {
+	if keep { // first, because the next attempt deletes data that is marked as unusable
+		if err := s.keepData(); err != nil {
+			return err
+		}
+	}
 	ad := s.r.Adopted
 	if err := s.change(func(r *record) {
 		r.OwnData, r.Usable, r.Writer, r.Fenced, r.Own, r.Link = true, false, false, false, nil, link{Source: s.ref.Source}
@@ -174,16 +185,10 @@ func (s *server) install(ctx context.Context, staging string, keep bool) error {
 		return err
 	}
 	vacate := s.clearData
-	switch kept := s.dir.At(discardedDir, "data"); {
-	case s.r.Adopted != nil:
-		vacate = func(context.Context) error { return s.vacateAdopted(keep) }
-	case ad != nil:
+	if s.r.Adopted != nil {
+		vacate = func(context.Context) error { return s.vacateAdopted(false) }
+	} else if ad != nil {
 		s.warn("%s cannot be replaced and is no longer used; the new copy is in %s", ad.Data, s.dir.Data())
-	case keep:
-		if err := cmp.Or(os.MkdirAll(filepath.Dir(kept), 0o700), os.RemoveAll(kept), os.Rename(s.dir.Data(), kept)); err != nil {
-			return err
-		}
-		s.warn("the former data may have changes that the primary lacks, and is kept in %s", kept)
 	}
 	if err := vacate(ctx); err != nil {
 		return err

@@ -209,11 +209,23 @@ func TestSwitchoverFromFullBinlogDiskLosesNothing(t *testing.T) {
 	a.sql(appSchema...)
 	b.join(a)
 	a.waitFor(b)
-	w := a.acknowledges(a.write(4, 1e6), 20)
+	b.sql("STOP REPLICA IO_THREAD")
+	waiting := a.blockedWrites(1) // another member could acknowledge it just before the fence
 	contains(t, os.WriteFile(filepath.Join(disk, "filler"), make([]byte, 4<<20), 0o600), "no space")
-	written := a.until("reports the fault", func(o forestall.Observed) bool { return o.Fault == forestall.FaultNoSpace && o.Data.Received.Known() }).Data.Received
+	full := func(o forestall.Observed) bool { return o.Fault == forestall.FaultNoSpace && o.Data.Received.Known() }
+	a.until("reports the fault", full)
+	if res, err := a.try((*Driver).Fence, with(b)); err == nil {
+		t.Fatalf("the final position leaves out a commit that waits: %s", res.Message)
+	}
+	b.sql("START REPLICA IO_THREAD")
+	a.acknowledges(waiting, 1)
+
+	w := a.write(4, 1e6) // until the last page of the log is full
+	a.expect("SELECT COUNT(*) FROM information_schema.processlist WHERE user = 'app' AND time > 1", "4")
+	written := a.until("reports the fault", full).Data.Received
 	b.until("has all that the primary reports", func(o forestall.Observed) bool { return o.Data.Received.Contains(written) })
 	a.switchOver(b)
+	b.hasAll(waiting)
 	b.hasAll(w)
 	must(t, os.Remove(filepath.Join(disk, "filler")))
 	a.join(b)

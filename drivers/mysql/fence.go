@@ -122,28 +122,40 @@ func awaitReceipt(ctx context.Context, standby *session, final binlog.Set) error
 }
 
 // stopOnFailedDisk kills a primary whose commits wait for disk space, and hold the locks that a write block
-// needs. What it had committed is final if its binary log has not grown since well before.
+// needs. What it has committed is final if no commit waits for a standby, and its binary log has not grown since well before.
 func (s *server) stopOnFailedDisk(ctx context.Context, destination *session) (binlog.Set, error) {
+	errActive := errors.New("cannot block writes, and commits are still in progress")
 	before, err := s.logEnd()
 	if err = cmp.Or(err, owned.Sleep(ctx, time.Second)); err != nil {
 		return nil, err
 	}
-	committed, err := s.texts(ctx, s.dialect("SELECT @@global.gtid_executed", `SELECT BINLOG_GTID_POS(f.variable_value, p.variable_value)
+	final, err := s.committed(ctx)
+	if err = cmp.Or(err, awaitReceipt(ctx, destination, final)); err != nil {
+		return nil, err
+	}
+	if st, err := s.status(ctx); err != nil || st.sync.waiting() {
+		return nil, cmp.Or(err, errActive)
+	}
+	if now, err := s.committed(ctx); err != nil || !final.Contains(now) {
+		return nil, cmp.Or(err, errActive)
+	}
+	unchanged := func(context.Context) error {
+		if now, err := s.logEnd(); err != nil || now != before {
+			return cmp.Or(err, errActive)
+		}
+		return nil
+	}
+	return final, inOrder(ctx, unchanged, s.kill, unchanged)
+}
+
+// committed returns the primary's transactions without the commits in progress.
+func (s *server) committed(ctx context.Context) (binlog.Set, error) {
+	gtids, err := s.texts(ctx, s.dialect("SELECT @@global.gtid_executed", `SELECT BINLOG_GTID_POS(f.variable_value, p.variable_value)
 		FROM information_schema.global_status f, information_schema.global_status p WHERE f.variable_name = 'BINLOG_SNAPSHOT_FILE' AND p.variable_name = 'BINLOG_SNAPSHOT_POSITION'`))
 	if err != nil {
 		return nil, err
 	}
-	final, err := binlog.Parse(committed...)
-	unchanged := func(context.Context) error {
-		if now, err := s.logEnd(); err != nil || now != before {
-			return cmp.Or(err, errors.New("cannot block writes, and the binary log is still growing"))
-		}
-		return nil
-	}
-	if err = cmp.Or(err, awaitReceipt(ctx, destination, final)); err != nil {
-		return nil, err
-	}
-	return final, inOrder(ctx, unchanged, s.kill, unchanged)
+	return binlog.Parse(gtids...)
 }
 
 // shutDownPrimary stops the primary cleanly if no commit can be waiting, and otherwise kills it.
@@ -167,9 +179,12 @@ func (s *server) shutDownPrimary(ctx context.Context) (binlog.Set, error) {
 		})
 		return s.shutDown(ctx)
 	})
-	if err != nil {
-		s.warn("killed the server instead of shutting it down: %v", err)
-		return nil, s.kill(ctx)
+	switch {
+	case err == nil:
+		return final, nil
+	case s.r.Sync.K == 0 && s.r.Settled && !s.r.Handover: // its commits never wait
+		return nil, s.shutDown(ctx)
 	}
-	return final, nil
+	s.warn("killed the server instead of shutting it down: %v", err)
+	return nil, s.kill(ctx)
 }

@@ -21,12 +21,18 @@ import (
 // errDiverged means that a standby cannot reach the state of its source through replication.
 var errDiverged = errors.New("the data has diverged")
 
+// resumeWithin limits the waits of a rejoin before and after a copy, so that the leader can attend to other standbys.
+const resumeWithin = 5 * time.Minute
+
 // rejoin turns existing data into a standby of ref.Source, or else replaces it.
 func (s *server) rejoin(ctx context.Context) error {
-	err := inOrder(ctx, s.killHungStandby, s.rollBackUnsent, s.start, s.rotatePassword, s.follow(true))
-	if errors.Is(err, errBroken) { // the relay log may be damaged
-		err = s.follow(false)(ctx)
-	}
+	err := within(ctx, resumeWithin, func(ctx context.Context) error {
+		err := inOrder(ctx, s.killHungStandby, s.rollBackUnsent, s.start, s.rotatePassword, s.follow(true))
+		if errors.Is(err, errBroken) { // the relay log may be damaged
+			err = s.follow(false)(ctx)
+		}
+		return err
+	})
 	if ctx.Err() != nil || !errors.Is(err, errDiverged) && !errors.Is(err, errBroken) && !errors.Is(err, errExited) {
 		return err
 	}
@@ -152,7 +158,7 @@ func (s *server) awaitCatchUp(ctx context.Context, src source) error {
 		case len(st.errant) > 0:
 			return false, errDiverged
 		case !st.applying() || !st.receiving():
-			return false, errBroken
+			return false, st.whyStopped()
 		case why == "" && st.neededLog() != "" && st.received.Contains(src.applied) && (st.applied.Contains(src.applied) || st.locked || src.link.Delay > 0):
 			s.register(ctx, src, st.neededLog())
 			return true, nil

@@ -28,17 +28,39 @@ func (l link) acknowledges() bool { return strings.HasPrefix(l.Account, memberPr
 // errBroken means that replication has stopped with an error.
 var errBroken = errors.New("replication has failed")
 
-// stopWithin is how long a replication thread may take to stop. One can wait for a lost source, a lock
+// whyStopped returns the error for a replication thread that should be running.
+func (st status) whyStopped() error {
+	if st.replica["last_sql_error"] == "" && st.replica["last_io_error"] == "" {
+		return errors.New("another session has stopped replication")
+	}
+	return errBroken
+}
+
+// stopWithin is how long a replication thread without work may take to stop. One can wait for a lost source, a lock
 // or the rest of a transaction.
 const stopWithin = 3 * time.Second
 
-// stopThreads restarts the server if the statement does not return. The relay log survives that.
+// stopThreads lets the applier finish a transaction, and otherwise restarts the server if the statement does not
+// return. The relay log survives that.
 func (s *server) stopThreads(ctx context.Context, statement string) error {
 	if s.ref.Task == "" {
 		return s.exec(ctx, statement)
 	}
-	if err := within(ctx, stopWithin, s.sql(statement)); !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil {
-		return err
+	stopped := make(chan error, 1)
+	go func(s server) { stopped <- s.exec(ctx, statement) }(*s)
+	for worked := time.Now(); time.Since(worked) < stopWithin || ctx.Err() != nil || len(stopped) > 0; {
+		select {
+		case err := <-stopped:
+			return err
+		case <-time.After(stopWithin / 6):
+		}
+		_ = within(ctx, hungAfter, func(ctx context.Context) error { // no response counts as no work
+			st, err := s.status(ctx)
+			if err == nil && st.applying() && !st.caughtUp() && !st.locked && st.replica.Int("sql_remaining_delay") == 0 {
+				worked = time.Now()
+			}
+			return err
+		})
 	}
 	s.warn("replication did not stop within %v, so the standby was restarted", stopWithin)
 	return inOrder(ctx, s.kill, s.start)
@@ -65,7 +87,7 @@ func (s *server) applyRelayLog(ctx context.Context) error {
 		case err != nil || st.applied.Contains(first.received):
 			return true, err
 		case !st.applying() && started:
-			return false, fmt.Errorf("%w: cannot apply the relay log: %s", errBroken, st.replica["last_sql_error"])
+			return false, fmt.Errorf("%w: cannot apply the relay log: %s", st.whyStopped(), st.replica["last_sql_error"])
 		case !st.applying():
 			started = true
 			return false, s.startApplier(ctx, st)

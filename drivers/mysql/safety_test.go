@@ -58,6 +58,12 @@ func TestRejectedSwitchoverLeavesPrimaryWritable(t *testing.T) {
 	a.acknowledges(a.write(1, 1), 1)
 	a.promote()
 	a.acknowledges(a.write(1, 1), 1)
+
+	a.waitFor() // no commit can wait now, so a shutdown needs no write block
+	a.session("LOCK TABLES app.t WRITE")
+	if res := a.do((*Driver).Fence, func(r *drivers.Ref) { r.Restarting = true }); strings.Contains(res.Message, "killed") || res.Position.Known() {
+		t.Errorf("want a clean shutdown without a final position: %s", res.Message)
+	}
 }
 
 func TestPromotionAppliesAcknowledgedRelayLog(t *testing.T) {
@@ -208,6 +214,19 @@ func TestBlockedPrimaryAdmitsStandbyWithoutAcknowledging(t *testing.T) {
 	c.do((*Driver).Restart)
 	a.expect("SELECT @@read_only + 0", "0")
 	a.acknowledges(a.write(1, 1), 1)
+
+	if isMariaDB() { // an attempt that ends after its first step must not leave read-only sessions
+		a.mu.Lock()
+		a.sql("SET GLOBAL tx_read_only = ON")
+		pooled, _ := a.session()
+		a.mu.Unlock()
+		a.eventually(func() string { return unless(!pooled.Usable(t.Context()), "the read-only session is still open") })
+		a.eventually(func() string {
+			w := a.write(1, 1)
+			w.Wait()
+			return unless(w.count.Load() == 1, "the primary rejects writes")
+		})
+	}
 }
 
 func TestErrantTransactionIsNamedSavedAndRemoved(t *testing.T) {
@@ -215,7 +234,8 @@ func TestErrantTransactionIsNamedSavedAndRemoved(t *testing.T) {
 	errant := func(n *node) {
 		n.mu.Lock()
 		defer n.mu.Unlock()
-		n.sql(pick("SET GLOBAL super_read_only = OFF", "DO 0"), fmt.Sprintf("INSERT INTO app.t (id) VALUES (%d)", lastID.Add(1)))
+		n.sql(pick("SET GLOBAL super_read_only = OFF", "DO 0"), "SET @unused = 0 /*!80300 , gtid_next = 'AUTOMATIC:tagged' */",
+			fmt.Sprintf("INSERT INTO app.t (id) VALUES (%d)", lastID.Add(1)))
 	}
 	errant(b)
 	b.until("names the GTID", func(o forestall.Observed) bool {
@@ -283,11 +303,11 @@ func TestStandbyThatCannotApplyIsNoCandidateAndIsCopied(t *testing.T) {
 	if contains(t, o.ReadyWhy, "app.t"); o.Data.Replayed.Known() || !o.Data.Received.Known() {
 		t.Errorf("it must count in a comparison, but not as a candidate: %+v", o.Data)
 	}
-	_, err := b.try((*Driver).Provision, with(a), func(r *drivers.Ref) {
-		r.Spec.MySQL = new(*r.Spec.MySQL)
-		r.Spec.MySQL.CopyRate = 1 << 10
-	})
-	contains(t, err, "too long for a rejoin")
+	obstacle := filepath.Join(b.ref.Dir, discardedDir) // the first attempt ends just before it moves the data aside
+	must(t, os.WriteFile(obstacle, nil, 0o600))
+	_, err := b.try((*Driver).Provision, with(a))
+	contains(t, err, "not a directory")
+	must(t, os.Remove(obstacle))
 	contains(t, b.join(a), "is kept in")
 	b.expect(allRows, a.sql(allRows))
 }
@@ -312,4 +332,25 @@ func TestInterruptedChangeOfAccountIsCompleted(t *testing.T) {
 	b.mu.Unlock()
 	must(t, <-synchronized)
 	a.acknowledges(a.write(1, 1), 1)
+}
+
+func TestSlowOrStoppedReplicationIsNotTreatedAsBroken(t *testing.T) {
+	l := newLab(t)
+	a, b := l.primary(), l.node("b")
+	b.join(a)
+	a.sql("SET binlog_format = STATEMENT", "INSERT INTO app.t (id) VALUES (SLEEP(7 * @@read_only))")
+	b.expect("SELECT COUNT(*) FROM information_schema.processlist WHERE state = 'User sleep'", "1")
+	reader, _ := b.session()
+	_, err := b.try((*Driver).Provision, with(a), func(r *drivers.Ref) {
+		r.Progress = func(int, string) { _ = reader.Exec(t.Context(), "STOP REPLICA IO_THREAD") }
+	})
+	contains(t, err, "another session has stopped")
+	b.do(func(d *Driver, ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
+		return d.task(ctx, "stop", ref, func(s *server, ctx context.Context) (drivers.Result, error) {
+			return drivers.Result{}, s.stopReplication(ctx)
+		})
+	})
+	if !reader.Usable(t.Context()) {
+		t.Error("the standby was restarted during a long transaction")
+	}
 }

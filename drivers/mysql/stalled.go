@@ -39,7 +39,7 @@ func (s *server) resolveStall(ctx context.Context, st status, copyRequested bool
 		return err
 	}
 	s.warn("waiting commits keep a standby from connecting or being copied; disconnecting the clients, and rejecting writes until a synchronous standby connects")
-	return within(context.WithoutCancel(ctx), abandonAfter, s.abandonCommits)
+	return s.abandonCommits(ctx)
 }
 
 // storedByMembers asks the members how much of the binary log they have stored, and returns that in ascending order.
@@ -103,12 +103,22 @@ func (s *server) acknowledge(ctx context.Context, upTo binlog.Location) error {
 // abandonCommits makes the primary read-only. Its waiting commits complete, but only after their clients
 // have been disconnected, so none is acknowledged.
 func (s *server) abandonCommits(ctx context.Context) error {
+	// The write block must outlast every KILL, even one that the server runs late.
+	blocking, unblock := context.WithTimeout(context.WithoutCancel(ctx), 2*abandonAfter)
+	defer unblock()
+	ctx, cancel := context.WithTimeout(blocking, abandonAfter)
+	defer cancel()
 	if err := s.ensure(ctx, setting{"tx_read_only", "ON"}); err != nil {
 		return err
 	}
 	block := s.dialect("SET GLOBAL super_read_only = ON", "SET GLOBAL read_only = ON") // it holds back new writes while it waits for its lock
 	blocked := make(chan error, 1)
-	go func(s server) { blocked <- s.exec(ctx, block) }(*s)
+	go func(s server) {
+		blocked <- s.local(blocking, func(c *session) error {
+			defer c.Close()
+			return cmp.Or(c.Exec(blocking, "SET lock_wait_timeout = ?", int(2*abandonAfter.Seconds())), c.Exec(blocking, block))
+		})
+	}(*s)
 	err := poll(ctx, func() (bool, error) {
 		pending, err := s.texts(ctx, "SELECT 1 FROM information_schema.processlist WHERE @@read_only OR info = ? AND state LIKE 'Waiting%'", block)
 		if len(pending) == 0 {
@@ -135,6 +145,11 @@ func (s *server) abandonCommits(ctx context.Context) error {
 func (s *server) resumeWrites(ctx context.Context, st status) error {
 	if !st.server.On("read_only") && !st.server.On("tx_read_only") || st.sync.lacksStandbys() || !s.r.Writer {
 		return nil
+	}
+	if st.server.On("tx_read_only") { // an attempt was interrupted, and later sessions would stay read-only
+		if err := s.abandonCommits(ctx); err != nil {
+			return err
+		}
 	}
 	s.warn("the primary was read-only, and accepts writes again")
 	return inOrder(ctx, s.restoreBypass, s.allowWrites)

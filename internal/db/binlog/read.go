@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"math/bits"
 	"os"
 	"path/filepath"
 	"slices"
@@ -92,15 +93,44 @@ type event struct {
 
 func (e event) kind() byte { return e.head[4] }
 
-// gtid returns the GTID of the transaction that e begins. A tagged one is not decoded, and is in no set.
+// gtid returns the GTID of the transaction that e begins.
 func (e event) gtid() (GTID, bool) {
 	switch le, body := binary.LittleEndian, e.head[headerSize:]; e.kind() {
 	case mariaDBGTIDEvent:
 		return GTID{fmt.Sprintf("%d-%d", le.Uint32(body[8:]), le.Uint32(e.head[5:])), le.Uint64(body)}, true
 	case mysqlGTIDEvent:
-		return GTID{fmt.Sprintf("%x-%x-%x-%x-%x", body[1:5], body[5:7], body[7:9], body[9:11], body[11:17]), le.Uint64(body[17:])}, true
+		return GTID{formatUUID(body[1:]), le.Uint64(body[17:])}, true
+	case taggedGTIDEvent:
+		return taggedGTID(body), true
 	}
-	return GTID{}, e.kind() == taggedGTIDEvent
+	return GTID{}, false
+}
+
+func formatUUID(b []byte) string {
+	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:16])
+}
+
+// taggedGTID decodes the event of MySQL 8.4, in which each field follows its ID. The trailing ones of an
+// integer's first byte count its other bytes.
+func taggedGTID(body []byte) GTID {
+	after := func(skipped int) (n uint64) {
+		for range skipped + 1 {
+			size := bits.TrailingZeros8(^body[0]) + 1
+			if n = binary.LittleEndian.Uint64(body[1:]); size <= 8 {
+				n = binary.LittleEndian.Uint64(body) >> size & (1<<(7*size) - 1)
+			}
+			body = body[size:]
+		}
+		return n
+	}
+	const beforeUUID, maxTag = 6, 32 // a header of three integers, the flags and two IDs
+	uuid := []byte{byte(after(beforeUUID))}
+	for len(uuid) < 16 {
+		uuid = append(uuid, byte(after(0)))
+	}
+	number := after(1) >> 1 // the lowest bit is the sign
+	length := min(after(1), maxTag)
+	return GTID{formatUUID(uuid) + ":" + string(body[:length]), number}
 }
 
 // ends reports whether e is the last event of a MariaDB transaction. A standalone one has a single statement.
