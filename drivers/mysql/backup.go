@@ -216,10 +216,12 @@ func (s *server) prepareBackup(ctx context.Context, dir string) error {
 	return s.runTimed("recovering the copy", s.tool(ctx, toolPath(s.spec.Server, "mariadb-backup"), "--no-defaults", "--prepare", "--target-dir="+dir))
 }
 
+// runTimed runs a tool that reports no progress itself.
 func (s *server) runTimed(activity string, cmd *exec.Cmd) error {
-	began := time.Now()
+	clock := workClock{began: time.Now()}
 	return s.reporting(func() (int, string) {
-		return 80, fmt.Sprintf("%s (%v)", activity, time.Since(began).Round(time.Second))
+		tools, _ := members(toolsOf(s.dir), toolsOf(s.dir.Drill()))
+		return 80, fmt.Sprintf("%s (%v)", activity, clock.elapsed(tools...))
 	}, func() error { return run(cmd) })
 }
 

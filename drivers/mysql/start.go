@@ -113,7 +113,7 @@ func (s *server) prepareStart(ctx context.Context) (err error) {
 // awaitLogin waits until the server responds. closed is true if it has no TCP port.
 func (s *server) awaitLogin(ctx context.Context) (closed bool, _ error) {
 	var load owned.Loading
-	began := time.Now()
+	clock := workClock{began: time.Now()}
 	err := poll(ctx, func() (bool, error) {
 		rows, err := s.query(ctx, "SELECT @@skip_networking AS closed")
 		if err == nil {
@@ -129,8 +129,8 @@ func (s *server) awaitLogin(ctx context.Context) (closed bool, _ error) {
 		}
 		if q, ok := procset.Look(p.PID); ok {
 			load.Note(q)
+			s.ref.Report(90, fmt.Sprintf("waiting for the server to accept connections (%v)", clock.elapsed(q)))
 		}
-		s.ref.Report(90, fmt.Sprintf("waiting for the server to accept connections (%v)", time.Since(began).Round(time.Second)))
 		return false, nil
 	})
 	if err == nil {
