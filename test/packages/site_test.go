@@ -54,6 +54,10 @@ type site struct {
 }
 
 func newSite(t *testing.T, names ...string) *site {
+	return newSiteWith(t, systemd.Options{}, names...)
+}
+
+func newSiteWith(t *testing.T, o systemd.Options, names ...string) *site {
 	need.Root(t, "install packages in namespaces")
 	repo, err := filepath.Abs("../..")
 	s := &site{T: t, repo: repo, hosts: map[string]*systemd.Host{}}
@@ -61,8 +65,9 @@ func newSite(t *testing.T, names ...string) *site {
 	logs := testdir.New(t, "packages")
 	s.outside("ip link add lan type bridge; ip address add 192.168.56.1/24 dev lan; ip link set lan up")
 	t.Cleanup(func() { s.outside("ip link delete lan") })
+	o.Share = append(o.Share, repo)
 	for _, name := range names {
-		h := systemd.Start(t, systemd.Options{Share: []string{repo}})
+		h := systemd.Start(t, o)
 		s.hosts[name] = h
 		s.outside(fmt.Sprintf("ip link add v%[1]d type veth peer name eth0 netns %[1]d; ip link set v%[1]d master lan up", h.PID))
 		known := "127.0.0.1 localhost\n"

@@ -14,6 +14,7 @@ test-package = PROGRAMS='server agent forestall' FORMATS='$(2)' tools/package/bu
 test-packages: build ## Install the packages under systemd, run a predicted move, upgrade under load and uninstall (root)
 	@tools/apt-get.sh /lib/systemd/systemd:systemd dbus-daemon:dbus ip:iproute2 rpm:rpm ruby:ruby
 	@tools/postgres.sh
+	@$(INSTALL_mariadb)
 	$(call test-package,v0.0.1,deb rpm tar)
 	$(call test-package,v0.0.2,deb)
 	go test -tags grpcnotrace,smoke -count=1 -v -timeout 30m ./test/packages
