@@ -468,11 +468,13 @@ func TestPendingOperationSpeedsUpStatusChecksForThreeSeconds(t *testing.T) {
 	for _, tt := range []struct {
 		claim    forestall.OperationID
 		phase    forestall.Phase
+		failover bool // the resource is a standby, and its primary has just been fenced
 		reported bool // within 100 ms of the change
 	}{
-		{"op", forestall.Steady, true},
-		{"op", forestall.Activating, false}, // this phase waits for a task result instead
-		{"", forestall.Steady, false},
+		{"op", forestall.Steady, false, true},
+		{"op", forestall.Activating, false, false}, // this phase waits for a task result instead
+		{"", forestall.Steady, false, false},
+		{"", forestall.Steady, true, true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			c, o := newTLSCluster(t, "prod", "s1")
@@ -485,6 +487,11 @@ func TestPendingOperationSpeedsUpStatusChecksForThreeSeconds(t *testing.T) {
 			r := next.GetAssignment().GetResources()[0]
 			shop1 := convert.FromResource(r.GetResource())
 			shop1.Claim, shop1.Phase = tt.claim, tt.phase
+			if peer := next.GetAssignment().GetResources()[1]; tt.failover {
+				primary := convert.FromResource(peer.GetResource())
+				primary.Claim, primary.Health, primary.Phase = "op", forestall.HealthFailed, forestall.Quarantine
+				shop1.Role, peer.Resource = forestall.RoleStandby, convert.Resource(primary)
+			}
 			r.Resource = convert.Resource(shop1)
 			var to *fakeserver.Stream
 			c.Do(func() {

@@ -74,7 +74,12 @@ func NewSet(cfg Config) *Set { return &Set{cfg: cfg} }
 // Apply starts, updates and stops watchers to match an assignment. They run until ctx ends. It
 // returns the resources that are no longer watched, after their watchers have exited.
 func (s *Set) Apply(ctx context.Context, next *assignment.Assignment) (removed []forestall.ResourceID) {
-	own := map[string]*Watcher{}
+	own, failingOver := map[string]*Watcher{}, map[forestall.GroupID]bool{}
+	for i := range next.Resources {
+		if r := &next.Resources[i].Resource; r.Claim != "" && r.Health == forestall.HealthFailed && r.Phase == forestall.Quarantine {
+			failingOver[r.Group] = true
+		}
+	}
 	for _, as := range next.Resources {
 		if !as.Own {
 			continue
@@ -90,6 +95,7 @@ func (s *Set) Apply(ctx context.Context, next *assignment.Assignment) (removed [
 			w = newWatcher(&s.cfg, as.Resource.ID, driver)
 		}
 		w.assign(s.cfg.Usable(as))
+		w.failingOver.Store(failingOver[as.Resource.Group])
 		own[id] = w
 	}
 	watched := s.running.All()

@@ -46,6 +46,8 @@ type Watcher struct {
 	dataSize atomic.Int64 // see measureData
 	latest   atomic.Pointer[conclusiveCheck]
 
+	failingOver atomic.Bool // an operation has fenced a failed member of the group
+
 	mu      sync.Mutex // guards all below
 	as      assignment.Assigned
 	pids    []int
@@ -115,14 +117,14 @@ func (w *Watcher) run(ctx context.Context) {
 		case <-w.checkNow:
 			w.check(ctx)
 			w.cfg.Outbox.Wake()
-			if awaitedByOperation(w.assigned()) {
+			if w.awaitedByOperation() {
 				pause, fastSince = firstFastCheck, time.Now()
 				fastCheck.Reset(pause)
 			}
 		case <-fastCheck.C:
 			w.check(ctx) // on a busy host that may take longer than the pause
 			w.cfg.Outbox.Wake()
-			if pause = min(2*pause, FastCheckEvery); awaitedByOperation(w.assigned()) && time.Since(fastSince) < FastCheckFor {
+			if pause = min(2*pause, FastCheckEvery); w.awaitedByOperation() && time.Since(fastSince) < FastCheckFor {
 				fastCheck.Reset(pause)
 			}
 		case <-ticks.C:
@@ -191,10 +193,11 @@ func (w *Watcher) trackProcesses(ref drivers.Ref, seen forestall.Observed) {
 
 // awaitedByOperation reports whether an operation has claimed the resource and waits for an
 // observation, such as its replication position or readiness. In the other phases it waits for
-// a task result.
-func awaitedByOperation(as assignment.Assigned) bool {
-	r := as.Resource
-	return r.Claim != "" && (r.Phase == forestall.Steady || r.Phase == forestall.Provisioning)
+// a task result. A failover also compares the positions of the standbys that it has not claimed.
+func (w *Watcher) awaitedByOperation() bool {
+	r := w.assigned().Resource
+	compared := r.Role == forestall.RoleStandby && w.failingOver.Load()
+	return (r.Claim != "" || compared) && (r.Phase == forestall.Steady || r.Phase == forestall.Provisioning)
 }
 
 // reportExit reports hard evidence when all processes have exited, repeats it while that
