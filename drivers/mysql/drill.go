@@ -7,10 +7,12 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/internal/db/mysqllogin"
 )
 
 // withTemporary calls f with a server in the drill directory that has no data yet, and removes it afterwards.
@@ -33,7 +35,7 @@ func (s *server) withTemporary(ctx context.Context, f func(*server) error) (err 
 func (d *Driver) Drill(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 	return d.task(ctx, "drill", ref, func(s *server, ctx context.Context) (res drivers.Result, err error) {
 		began := time.Now()
-		if err := s.checkProvisioned(ctx); err != nil {
+		if err := inOrder(ctx, s.checkProvisioned, s.endLocalClone); err != nil {
 			return res, err
 		}
 		err = s.withTemporary(ctx, func(t *server) error {
@@ -60,10 +62,23 @@ func (s *server) copyLocally(ctx context.Context, t *server) error {
 	case s.running() == nil:
 		return s.runTimed("copying the data", t.tool(ctx, "/bin/cp", "-R", "--reflink=auto", s.paths().Data, target))
 	case !s.r.MariaDB:
-		return s.runClone(ctx, "CLONE LOCAL DATA DIRECTORY = ?", target)
+		return cmp.Or(s.runClone(ctx, "CLONE LOCAL DATA DIRECTORY = ?", target), within(context.WithoutCancel(ctx), time.Second, s.endLocalClone))
 	}
 	if err := s.runTimed("copying the data", s.backupCommand(ctx, "--target-dir="+target)); err != nil {
 		return err
 	}
 	return s.prepareBackup(ctx, target)
+}
+
+// endLocalClone ends the copy of an interrupted drill. MySQL continues it without its client, and rejects other copies meanwhile.
+func (s *server) endLocalClone(ctx context.Context) error {
+	if s.r.MariaDB || s.running() == nil {
+		return nil
+	}
+	return poll(ctx, func() (bool, error) {
+		clones, err := s.sessions(ctx, func(row mysqllogin.Row) bool {
+			return row["user"] == mysqllogin.User && strings.HasPrefix(row["info"], "CLONE LOCAL")
+		})
+		return len(clones) == 0, cmp.Or(err, s.disconnect(ctx, clones))
+	})
 }

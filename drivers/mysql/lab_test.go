@@ -108,6 +108,14 @@ func (n *node) reload() ([]forestall.PendingChange, error) {
 	return n.Driver.Reload(ctx, ref)
 }
 
+// pauseAgent stops the node's reloads until resume is called or the test ends.
+func (n *node) pauseAgent() (resume func()) {
+	n.mu.Lock()
+	resume = sync.OnceFunc(n.mu.Unlock)
+	n.t.Cleanup(resume)
+	return resume
+}
+
 // configure changes the spec on this node.
 func (n *node) configure(edit func(*forestall.MySQLSpec)) {
 	n.mu.Lock()

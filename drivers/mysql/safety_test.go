@@ -158,11 +158,11 @@ func TestOnlyMembersAcknowledge(t *testing.T) {
 	a, b := l.pair()
 	c := l.node("c")
 	c.do((*Driver).Provision, with(a), func(r *drivers.Ref) { r.From = b.address })
-	b.mu.Lock() // its agent does not take part in its removal
+	resume := b.pauseAgent() // its agent does not take part in its removal
 	a.waitFor(c)
 	c.sql("STOP REPLICA IO_THREAD")
 	w := a.blockedWrites(4)
-	b.mu.Unlock()
+	resume()
 	b.expect("SELECT COUNT(*) > 0 FROM app.t", "1")
 	if w.count.Load() > 0 {
 		t.Fatal("a former member acknowledged a commit")
@@ -216,10 +216,10 @@ func TestBlockedPrimaryAdmitsStandbyWithoutAcknowledging(t *testing.T) {
 	a.acknowledges(a.write(1, 1), 1)
 
 	if isMariaDB() { // an attempt that ends after its first step must not leave read-only sessions
-		a.mu.Lock()
+		resume := a.pauseAgent()
 		a.sql("SET GLOBAL tx_read_only = ON")
 		pooled, _ := a.session()
-		a.mu.Unlock()
+		resume()
 		a.eventually(func() string { return unless(!pooled.Usable(t.Context()), "the read-only session is still open") })
 		a.eventually(func() string {
 			w := a.write(1, 1)
@@ -316,7 +316,7 @@ func TestInterruptedChangeOfAccountIsCompleted(t *testing.T) {
 	l := newLab(t)
 	a, b := l.primary(), l.node("b")
 	b.join(a)
-	b.mu.Lock()
+	resume := b.pauseAgent()
 	synchronized := make(chan error, 1)
 	go func() {
 		_, err := a.try(synchronize(1, b))
@@ -329,7 +329,7 @@ func TestInterruptedChangeOfAccountIsCompleted(t *testing.T) {
 			return err
 		})
 	}
-	b.mu.Unlock()
+	resume()
 	must(t, <-synchronized)
 	a.acknowledges(a.write(1, 1), 1)
 }
