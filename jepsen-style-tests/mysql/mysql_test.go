@@ -65,6 +65,8 @@ func TestHostFaults(t *testing.T) {
 		{"diverged", 2, unacknowledgedTransaction},
 		{"shutdown", 2, shutdownWithoutStandby},
 		{"partition", 3, partitionedPrimary},
+		{"backup", 3, failoverDuringBackup},
+		{"broken", 3, failoverWithFailedApplier},
 	})
 }
 
@@ -102,6 +104,34 @@ func blockedApplierAndRestart(t *testing.T, g *group) {
 	g.powerOn(g.nodes[1])
 	g.awaitWrites(g.nodes[1])
 	g.powerOn(g.nodes[0])
+}
+
+// failOverPastPreferred loses the primary when both standbys have received everything. The second must be promoted.
+func (g *group) failOverPastPreferred() {
+	check(g.t, g.nodes[0].LosePower())
+	g.writeAs(history.Role)
+	g.awaitWrites(g.nodes[2])
+	g.powerOn(g.nodes[0])
+}
+
+func failoverDuringBackup(t *testing.T, g *group) {
+	g.start("", "priority: 10")
+	g.until(copyTime, "a drill has passed", func(context.Context) error { return g.operate("drill") })
+	backup := g.root(g.nodes[1])
+	for _, statement := range []string{"STOP REPLICA SQL_THREAD", "FLUSH NO_WRITE_TO_BINLOG TABLES WITH READ LOCK", "DO SLEEP(25)"} {
+		check(t, backup.Exec(t.Context(), statement))
+	}
+	g.stopClients()
+	check(t, backup.Exec(t.Context(), "DO SLEEP(2)"))
+	g.failOverPastPreferred()
+}
+
+func failoverWithFailedApplier(_ *testing.T, g *group) {
+	g.start(degrade, "priority: 10")
+	g.stopClients()
+	g.sql(g.nodes[1], "SET sql_log_bin = 0 /*!80000 , GLOBAL super_read_only = OFF */", "CREATE DATABASE conflict")
+	g.sql(g.nodes[0], "CREATE DATABASE conflict", "DO SLEEP(1)")
+	g.failOverPastPreferred()
 }
 
 // unacknowledgedTransaction crashes a primary that has logged a transaction which no standby has.
