@@ -126,11 +126,20 @@ func failoverDuringBackup(t *testing.T, g *group) {
 	g.failOverPastPreferred()
 }
 
-func failoverWithFailedApplier(_ *testing.T, g *group) {
+func failoverWithFailedApplier(t *testing.T, g *group) {
+	const conflict = "INSERT INTO history.writes VALUES ('conflict', 0, 0, 0)"
 	g.start(degrade, "priority: 10")
 	g.stopClients()
-	g.sql(g.nodes[1], "SET sql_log_bin = 0 /*!80000 , GLOBAL super_read_only = OFF */", "CREATE DATABASE conflict")
-	g.sql(g.nodes[0], "CREATE DATABASE conflict", "DO SLEEP(1)")
+	g.sql(g.nodes[1], "SET sql_log_bin = 0 /*!80000 , GLOBAL super_read_only = OFF */", conflict)
+	g.sql(g.nodes[0], conflict)
+	standby := g.root(g.nodes[1])
+	g.until(failoverTime, "the applier has failed", func(ctx context.Context) error {
+		status, err := standby.ReplicaStatus(ctx)
+		if check(t, err); status["last_sql_error"] == "" {
+			return errors.New("it reports no error")
+		}
+		return nil
+	})
 	g.failOverPastPreferred()
 }
 
