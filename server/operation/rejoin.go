@@ -82,12 +82,21 @@ func (r run) runRejoin() Step {
 		return r.failRejoin("the primary %s failed during the rejoin: %s", r.src.ID, r.src.Reason)
 	case !done && r.copyStalled(t):
 		return r.failRejoin("no progress for %s (last: %q)", provisionWithin, res.Message)
+	case !done && r.waited() > r.startLimit(provisionWithin)+taskSlack && r.delaysCommits():
+		return r.failRejoin("commits are blocked, and another standby may rejoin sooner")
 	case !done && r.destinationAgentGone():
 		return r.failRejoin("the agent on %s stopped reporting", r.dst.Node)
 	case !done:
 		return r.inFlight(t, res)
 	}
 	return do(r.advance("prove", "replicating from %s after %s", r.src.ID, res.Took.D().Round(time.Millisecond)))
+}
+
+// delaysCommits reports whether commits are blocked while another copy waits for its turn to rejoin.
+func (r run) delaysCommits() bool {
+	return MissingSyncStandbys(r.s, r.g) > 0 && !r.spec.Capabilities().Sync.Degrades && slices.ContainsFunc(r.s.ResourcesOf(r.op.Group), func(m forestall.Resource) bool {
+		return m.ID != r.src.ID && m.ID != r.dst.ID && m.Tier == forestall.Hot && !m.Standby.NoSync && !isReplicating(m) && r.reachable(m)
+	})
 }
 
 // failRejoin ends the operation as failed. The resource keeps its data.

@@ -35,6 +35,12 @@ func TestRejoinThatCopiesRunsWhileItMakesProgress(t *testing.T) {
 	w.setSpec(spec)
 	w.place("shop-1", "e1", "east", "")
 	w.place("shop-2", "w1", "west", "shop-1")
+	w.place("shop-3", "w2", "west", "shop-1")
+	spec.MySQL = &forestall.MySQLSpec{Sync: 1}
+	w.setSpec(spec)
+	w.must(fsm.OrderSync{Group: shop, Epoch: w.group().Epoch, Next: forestall.SyncSet{K: 1, Members: []forestall.ResourceID{"shop-3"}}})
+	at := forestall.Position{Timeline: 1, Offset: 1}
+	w.must(fsm.SettleSync{Group: shop, Order: w.group().Sync.Index, From: at, Have: []fsm.FlushedPosition{{Resource: "shop-3", Position: at}}})
 	if err := w.start(forestall.PreProvision, fsm.ActorPlanner, func(op *forestall.Operation) {
 		op.Source, op.Destination, op.Node, op.Environment, op.Tier = "shop-1", "shop-2", "w1", "west", forestall.Hot
 	}); err != nil {
@@ -50,5 +56,14 @@ func TestRejoinThatCopiesRunsWhileItMakesProgress(t *testing.T) {
 	}
 	if StepDeadline(w.s, w.newest()).Before(later) {
 		t.Error("the rejoin counts as stuck")
+	}
+
+	w.must(fsm.Transition{Resource: "shop-3", Trigger: fsm.TriggerFail, Hard: true}) // commits now wait for its restart
+	w.v.Progressed, w.v.Seen["shop-3"] = later, Observation{At: later, Running: "no"}
+	for _, repairable := range []bool{true, false} {
+		w.v.Connected["w2"] = repairable
+		if step := Next(w.s, w.newest().ID, w.v, later); (len(step.Tasks) == 0) != repairable {
+			t.Errorf("the synchronous standby can be restarted: %t, but the rejoin waits for %q", repairable, step.Waiting)
+		}
 	}
 }
