@@ -1,6 +1,7 @@
 package mysql
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -227,6 +228,12 @@ func TestSwitchoverFromFullBinlogDiskLosesNothing(t *testing.T) {
 	a.switchOver(b)
 	b.hasAll(waiting)
 	b.hasAll(w)
+	_, err := a.try(func(d *Driver, ctx context.Context, ref drivers.Ref) (drivers.Result, error) { // other standbys wait for this rejoin
+		ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
+		defer cancel()
+		return d.Provision(ctx, ref)
+	}, with(b))
+	contains(t, err, "cannot write to "+disk)
 	must(t, os.Remove(filepath.Join(disk, "filler")))
 	a.join(b)
 	a.expect(allRows, b.sql(allRows))

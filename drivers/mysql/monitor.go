@@ -4,14 +4,12 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"path/filepath"
 	"slices"
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/internal/dbserver"
-	"github.com/forestall/forestall/drivers/internal/diskcheck"
 	"github.com/forestall/forestall/internal/db/binlog"
 	"github.com/forestall/forestall/internal/db/mysqllogin"
 	"github.com/forestall/forestall/internal/host/procset"
@@ -56,10 +54,7 @@ func (s *server) observeStopped(o *forestall.Observed) {
 }
 
 func (s *server) observeRunning(ctx context.Context, p *process, o *forestall.Observed) {
-	at := s.paths()
-	disk := p.disk.Check(func() error {
-		return diskcheck.Write(p.PID, s.account, slices.Compact([]string{at.Data, filepath.Dir(at.Binlog), filepath.Dir(at.RelayLog)})...)
-	})
+	disk := p.disk.Check(s.testDisks)
 	o.Fault, o.FaultWhy = disk.Fault, disk.Why
 	primary := s.isPrimary()
 	switch st, err := s.recentStatus(ctx, p); {

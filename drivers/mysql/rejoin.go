@@ -27,9 +27,9 @@ const resumeWithin = 5 * time.Minute
 // rejoin turns existing data into a standby of ref.Source, or else replaces it.
 func (s *server) rejoin(ctx context.Context) error {
 	err := within(ctx, resumeWithin, func(ctx context.Context) error {
-		err := inOrder(ctx, s.killHungStandby, s.rollBackUnsent, s.start, s.rotatePassword, s.follow(true))
+		err := s.whileWritable(ctx, s.killHungStandby, s.rollBackUnsent, s.start, s.rotatePassword, s.follow(true))
 		if errors.Is(err, errBroken) { // the relay log may be damaged
-			err = s.follow(false)(ctx)
+			err = s.whileWritable(ctx, s.follow(false))
 		}
 		return err
 	})

@@ -1,0 +1,62 @@
+package mysql
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/forestall/forestall/drivers/internal/diskcheck"
+	"github.com/forestall/forestall/drivers/owned"
+)
+
+// testDisks writes to the directories of the data and the logs.
+func (s *server) testDisks() error {
+	pid, at := os.Getpid(), s.paths()
+	if p := s.running(); p != nil {
+		pid = p.PID
+	}
+	return diskcheck.Write(pid, s.account, slices.Compact([]string{at.Data, filepath.Dir(at.Binlog), filepath.Dir(at.RelayLog)})...)
+}
+
+// diskFault returns an error if a disk is full, broken or hung.
+func (s *server) diskFault(ctx context.Context) error {
+	tested := make(chan error, 1)
+	go func() { tested <- s.testDisks() }()
+	select {
+	case err := <-tested:
+		if diskcheck.FaultOf(err) == "" {
+			return nil
+		}
+		return err
+	case <-time.After(hungAfter):
+		return fmt.Errorf("a test write to the server's disks has not returned for %v", hungAfter)
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// whileWritable runs steps, but ends them when a disk fails. The server would wait for space indefinitely.
+func (s *server) whileWritable(ctx context.Context, steps ...func(context.Context) error) error {
+	other := *s
+	if err := other.diskFault(ctx); err != nil {
+		return err
+	}
+	writable, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	go func() {
+		for owned.Sleep(writable, time.Second) == nil {
+			if err := other.diskFault(writable); err != nil {
+				cancel(err)
+			}
+		}
+	}()
+	err := inOrder(writable, steps...)
+	if err == nil || ctx.Err() != nil {
+		return err
+	}
+	return cmp.Or(context.Cause(writable), err)
+}
