@@ -3,6 +3,7 @@ package agentlink
 import (
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/server/evidence"
@@ -19,6 +20,7 @@ type lastReport struct {
 	resources map[forestall.ResourceID]resourceState // the node's own resources
 
 	assignment reconcile.Assignment // in effect on the node
+	awaited    []forestall.GroupID  // the groups that the last report could let advance
 }
 
 // resourceState is the part of an observation that can let an operation advance.
@@ -34,7 +36,7 @@ type resourceState struct {
 // therefore woken at most once per report, and agents report every second and after each such
 // change.
 func (l *lastReport) update(s fsm.State, applied uint64, observed []forestall.Observed, routers []forestall.RouterStatus) bool {
-	next := lastReport{assignment: l.assignment, applied: applied, routes: map[forestall.GroupID]uint64{}, open: openConnections(routers), resources: l.resources}
+	next := lastReport{assignment: l.assignment, awaited: l.awaited, applied: applied, routes: map[forestall.GroupID]uint64{}, open: openConnections(routers), resources: l.resources}
 	for _, st := range routers {
 		next.routes[st.Group] = st.Version
 	}
@@ -85,7 +87,8 @@ func (l *lastReport) waiting(s fsm.State, node forestall.NodeID, revision uint64
 	}
 	before := l.assignment
 	if l.assignment = applied; !l.update(s, revision, observed, u.Routers) {
-		return nil
+		l.awaited = slices.DeleteFunc(l.awaited, func(id forestall.GroupID) bool { return !comparesPositions(s, id) })
+		return l.awaited
 	}
 	for _, r := range s.ResourcesOn(node) {
 		groups = append(groups, r.Group)
@@ -98,10 +101,18 @@ func (l *lastReport) waiting(s fsm.State, node forestall.NodeID, revision uint64
 			groups = append(groups, g.ID)
 		}
 	}
-	return slices.DeleteFunc(groups, func(id forestall.GroupID) bool {
+	l.awaited = slices.DeleteFunc(groups, func(id forestall.GroupID) bool {
 		g, _ := s.Group(id)
 		return !awaitsReports(g)
 	})
+	return l.awaited
+}
+
+// comparesPositions reports whether a group's operation waits for newer reports, even of unchanged positions.
+func comparesPositions(s fsm.State, id forestall.GroupID) bool {
+	g, _ := s.Group(id)
+	op, _ := s.Operation(g.Operation)
+	return strings.HasPrefix(op.Step, "choose")
 }
 
 // awaitsReports reports whether g has an operation, or a new primary whose commits may be blocked
