@@ -2,6 +2,7 @@ package binlog
 
 import (
 	"encoding/binary"
+	"encoding/hex"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -108,9 +109,18 @@ func TestOnlyCompleteTransactionsCount(t *testing.T) {
 	}
 }
 
+func TestTaggedTransactionIsExtracted(t *testing.T) {
+	body, _ := hex.DecodeString("02780000020200fd03fe01020afd0222c903a1023c04f1030000000204031711060c72657061697208000a040c7f332ac838ff630610dd021293d009cf8521d6") // from MySQL 8.4.2
+	saved, err := Extract(t.Context(), io.Discard, logOf(t, magic+encode(taggedGTIDEvent, string(body))), nil)
+	if want := "00ff7f80-05bf-11f2-a81e-02fc00000001:repair:70000"; err != nil || saved.String() != want {
+		t.Errorf("got %s, %v; want %s", saved, err, want)
+	}
+}
+
 func FuzzDamagedLog(f *testing.F) {
 	f.Add(magic + encode(formatEvent, "") + begin(1, 0) + query("COMMIT"))
 	f.Add(magic + begin(1, 0) + encode(queryEvent, "\xff") + strings.Repeat("\x00", 100))
+	f.Add(magic + encode(taggedGTIDEvent, strings.Repeat("\xff", 300)))
 	f.Fuzz(func(t *testing.T, content string) {
 		files := logOf(t, content)
 		complete, _ := Complete(t.Context(), files)
