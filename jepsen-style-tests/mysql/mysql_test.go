@@ -75,6 +75,7 @@ func TestReplicationFaults(t *testing.T) {
 		{"errant", 3, errantTransaction},
 		{"writers", 3, longAndPrivilegedWrites},
 		{"disk", 2, fillingBinlogDisk},
+		{"full", 3, switchoverWithFullStandby},
 		{"purged", 2, purgedBinlogs},
 		{"topology", 4, readsAndStandbyOptions},
 	})
@@ -303,6 +304,19 @@ func fillingBinlogDisk(t *testing.T, g *group) {
 	g.awaitWrites(g.nodes[1])
 	g.pausedAtMost(plannedPause, since)
 	check(t, f.Truncate(0))
+}
+
+// switchoverWithFullStandby needs the former primary's rejoin, which follows that of a standby with a full disk.
+func switchoverWithFullStandby(t *testing.T, g *group) {
+	g.start("", "priority: 10")
+	g.until(copyTime, "a drill has passed", func(context.Context) error { return g.operate("drill") })
+	since := g.rows.Now()
+	check(t, g.nodes[2].Fill())
+	g.awaitWrites(g.nodes[0])
+	check(t, g.operate("switchover"))
+	g.awaitWrites(g.nodes[1])
+	g.pausedAtMost(3*plannedPause, since)
+	check(t, g.nodes[2].Free())
 }
 
 // purgedBinlogs purges the binary logs that a stopped standby needs.
