@@ -48,8 +48,8 @@ func rejoin(k *situation.Group) situation.Proposal {
 // including those that still count as ready but replicated from the former primary. Rejoins
 // run one at a time, and synchronous commits are blocked until the first one ends. A running
 // standby only needs a new upstream, whereas a failed copy may need a base backup or have a
-// hung disk. The other members are sorted by failed attempts, so that one that cannot start
-// does not delay the rest.
+// hung disk. A standby loses that place after two failed attempts. The other members are sorted
+// by failed attempts, so that one that cannot start does not delay the rest.
 func rejoinOrder(k *situation.Group, waiting []*situation.Member) []*situation.Member {
 	if !k.Can.HoldsData {
 		return waiting
@@ -58,7 +58,7 @@ func rejoinOrder(k *situation.Group, waiting []*situation.Member) []*situation.M
 	var first, rest []*situation.Member
 	for _, m := range slices.Concat(stale, waiting) {
 		switch {
-		case m.Role == forestall.RoleStandby && m.Health != forestall.HealthFailed && k.Running(m):
+		case m.Role == forestall.RoleStandby && m.Health != forestall.HealthFailed && k.Running(m) && k.FailedRejoins(m) < 2:
 			first = append(first, m)
 		case !slices.Contains(stale, m):
 			rest = append(rest, m)

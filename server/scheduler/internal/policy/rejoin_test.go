@@ -14,11 +14,14 @@ func TestRunningStandbyRejoinsBeforeFailedCopy(t *testing.T) {
 	for name, c := range map[string]struct {
 		failed, standby forestall.Phase
 		stale           bool
+		failures        int
 		want            forestall.ResourceID
 	}{
-		"standby of the former primary": {forestall.Quarantine, forestall.Steady, true, "shop-2"},
-		"standby that is not ready":     {forestall.Provisioning, forestall.Provisioning, true, "shop-2"},
-		"standby that replicates":       {forestall.Quarantine, forestall.Steady, false, "shop-0"},
+		"standby of the former primary": {forestall.Quarantine, forestall.Steady, true, 0, "shop-2"},
+		"standby that is not ready":     {forestall.Provisioning, forestall.Provisioning, true, 0, "shop-2"},
+		"standby that replicates":       {forestall.Quarantine, forestall.Steady, false, 0, "shop-0"},
+		"standby that failed once":      {forestall.Quarantine, forestall.Provisioning, true, 1, "shop-2"},
+		"standby that keeps failing":    {forestall.Quarantine, forestall.Provisioning, true, 2, "shop-0"},
 	} {
 		in := synchronous(forestall.StrictSync)
 		in.Spec.Standbys = []forestall.StandbyRule{{When: forestall.StandbyWhen{Always: true}, Environment: "west", Tier: forestall.Hot, Count: 2}}
@@ -32,6 +35,9 @@ func TestRunningStandbyRejoinsBeforeFailedCopy(t *testing.T) {
 			standby.StaleSince, standby.Seen.Ready = fixture.Noon.Add(-time.Second), false
 		}
 		in.Members = append(in.Members[:1], failed, standby)
+		in.Attempts = []situation.Attempt{{
+			Kind: forestall.PreProvision, Failures: c.failures, Destinations: slices.Repeat([]forestall.ResourceID{standby.ID}, c.failures), EndedAt: fixture.Noon.Add(-15 * time.Second),
+		}}
 		if d := Decide(in); d.Class != "rejoin" || d.Destination != c.want {
 			t.Errorf("%s: decided %s to %s: %s; want a rejoin of %s", name, d.Class, d.Destination, d.Reason, c.want)
 		}
