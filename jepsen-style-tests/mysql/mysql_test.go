@@ -311,12 +311,22 @@ func switchoverWithFullStandby(t *testing.T, g *group) {
 	g.start("", "priority: 10")
 	g.until(copyTime, "a drill has passed", func(context.Context) error { return g.operate("drill") })
 	since := g.rows.Now()
-	check(t, g.nodes[2].Fill())
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	filled := make(chan error, 1)
+	go func() { // it also takes the space that the agent and the server free
+		var err error
+		for ; ctx.Err() == nil && err == nil; time.Sleep(10 * time.Millisecond) {
+			err = g.nodes[2].Fill()
+		}
+		filled <- err
+	}()
 	g.awaitWrites(g.nodes[0])
 	check(t, g.operate("switchover"))
 	g.awaitWrites(g.nodes[1])
-	g.pausedAtMost(3*plannedPause, since)
-	check(t, g.nodes[2].Free())
+	g.pausedAtMost(2*plannedPause, since)
+	stop()
+	check(t, errors.Join(<-filled, g.nodes[2].Free()))
 }
 
 // purgedBinlogs purges the binary logs that a stopped standby needs.
