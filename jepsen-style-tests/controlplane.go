@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
 	"github.com/forestall/forestall/internal/localcluster"
@@ -97,7 +96,7 @@ func rollBackServers(ctx context.Context, w *world, db database, _ *rand.Rand) (
 	for _, name := range servers {
 		w.Server(name).Kill() // waits for the process that the reboot has ended
 	}
-	if err := errors.Join(w.supervise(), sleep(ctx, failover), w.acceptGroups(ctx), w.awaitSettledLeases(ctx)); err != nil {
+	if err := errors.Join(w.supervise(), sleep(ctx, failover), w.acceptGroups(ctx)); err != nil {
 		return whom, nil, err
 	}
 	after, err := w.primaries(ctx)
@@ -105,20 +104,6 @@ func rollBackServers(ctx context.Context, w *world, db database, _ *rand.Rand) (
 		err = fmt.Errorf("the primaries were %s before the rollback, and are %s", before, after)
 	}
 	return whom, nothing, err
-}
-
-// awaitSettledLeases waits for the last effect of lost state: until the longest possible lease has expired, a
-// failover must wait for it (docs/adr/0327).
-func (w *world) awaitSettledLeases(ctx context.Context) error {
-	return local.Until(ctx, 2*forestall.MaxLease, "the expiry of unknown leases", func(ctx context.Context) (bool, error) {
-		for _, db := range w.databases {
-			r, err := w.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: db.id})
-			if err != nil || r.GetGroup().GetTiming().GetOutstanding() != nil {
-				return false, errors.Join(err, sleep(ctx, time.Second))
-			}
-		}
-		return true, nil
-	})
 }
 
 func copyFiles(from, to string) error {
