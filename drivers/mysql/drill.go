@@ -62,7 +62,11 @@ func (s *server) copyLocally(ctx context.Context, t *server) error {
 	case s.running() == nil:
 		return s.runTimed("copying the data", t.tool(ctx, "/bin/cp", "-R", "--reflink=auto", s.paths().Data, target))
 	case !s.r.MariaDB:
-		return cmp.Or(s.runClone(ctx, "CLONE LOCAL DATA DIRECTORY = ?", target), within(context.WithoutCancel(ctx), time.Second, s.endLocalClone))
+		err := s.runClone(ctx, "CLONE LOCAL DATA DIRECTORY = ?", target)
+		if err != nil {
+			_ = within(context.WithoutCancel(ctx), time.Second, s.endLocalClone) // the next drill repeats it
+		}
+		return err
 	}
 	if err := s.runTimed("copying the data", s.backupCommand(ctx, "--target-dir="+target)); err != nil {
 		return err
