@@ -21,7 +21,7 @@ mysql:
   adopt: {node: e1, data_dir: /var/lib/mysql, port: 3306}
 listen: {address: "127.0.0.1:6033"}
 standbys: [{environment: west, when: {always: true}}]
-policy: {autonomy: auto, drill_age: 0s}
+policy: {autonomy: auto}
 `
 
 // TestPackagedMariaDBIsAdoptedAndReleased uses Debian's unit and option files, and preflight's remedies.
