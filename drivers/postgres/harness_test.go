@@ -148,12 +148,19 @@ func instances(tb testing.TB, ref drivers.Ref) int {
 	})
 }
 
-// failingRelay is a TCP relay that closes each connection after a number of bytes, to simulate
-// a failing replication source.
+// failingRelay is a TCP relay that simulates a failing or slow replication source.
 type failingRelay struct {
 	net.Listener
 	to   string
-	left int64 // bytes to relay from the source before closing
+	left int64                // bytes to relay from the source before closing a connection
+	hold func(request []byte) // if set, a request is relayed when it returns
+}
+
+func (c *failingRelay) Write(request []byte) (int, error) {
+	if c.hold != nil {
+		c.hold(request)
+	}
+	return len(request), nil
 }
 
 func (c *failingRelay) serve() {
@@ -167,7 +174,7 @@ func (c *failingRelay) serve() {
 			in.Close()
 			continue
 		}
-		go func() { io.Copy(out, in); out.Close() }()
+		go func() { _, _ = io.Copy(out, io.TeeReader(in, c)); out.Close() }()
 		go func() { io.CopyN(in, out, c.left); in.Close() }()
 	}
 }

@@ -1,7 +1,10 @@
 package postgres
 
 import (
+	"bytes"
 	"context"
+	"math"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -28,6 +31,40 @@ func TestFormerPrimaryRejoinsWithoutAvoidableWork(t *testing.T) {
 	// The other logins follow the start: for the oldest WAL file and the checkpoint.
 	if n := countInLog(t, two, "database=postgres application_name=pg-1"); n == 0 || n > 3 {
 		t.Errorf("%d SQL logins on the new primary, want 1 to 3", n)
+	}
+}
+
+// A WAL receiver reports "streaming" as soon as it connects, while it is still on the former timeline.
+func TestRejoinEndsOnTimelineOfSource(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	one, two := b.pair(t)
+	one.Epoch, two.Epoch = 2, 2
+	two.MinPosition = b.Do(t, (*Driver).Fence, one).Position
+	source := b.Do(t, (*Driver).Activate, two)
+
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	noError(t, err)
+	defer l.Close()
+	held, release := context.WithCancel(t.Context())
+	defer release()
+	relay := &failingRelay{Listener: l, to: source.Address, left: math.MaxInt64, hold: func(request []byte) {
+		if bytes.Contains(request, []byte("START_REPLICATION")) {
+			<-held.Done()
+		}
+	}}
+	go relay.serve()
+	one.Source = l.Addr().String()
+	one.Progress = func(_ int, message string) {
+		if strings.Contains(message, "(streaming)") {
+			release()
+		}
+	}
+	if at := b.Do(t, (*Driver).Provision, one).Position; at.Timeline != source.Position.Timeline {
+		t.Errorf("the rejoin ended at %s, but the source was promoted at %s", at, source.Position)
+	}
+	if o := b.Observe(t, one); !o.Ready {
+		t.Errorf("not ready after the rejoin: %s", o.ReadyWhy)
 	}
 }
 
