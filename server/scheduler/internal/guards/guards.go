@@ -155,7 +155,7 @@ func Retry(k *situation.Group, p situation.Proposal) forestall.Guard {
 	if a.Refused {
 		return situation.NewGuard("retry", ago >= full, "cancelled by an operator "+ago.Round(time.Second).String()+" ago", full.String(), "wait, or start the operation manually")
 	}
-	if a.Failures == 0 {
+	if !k.RepeatsFailure(p) {
 		return situation.NewGuard("retry", true, "no failed attempt", "", "")
 	}
 	full = max(full, situation.RetryWithin)

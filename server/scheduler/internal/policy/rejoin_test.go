@@ -44,6 +44,20 @@ func TestRunningStandbyRejoinsBeforeFailedCopy(t *testing.T) {
 	}
 }
 
+func TestFirstRejoinIsNotDelayedByFailuresOfAnotherCopy(t *testing.T) {
+	const primaryNotServing = ""
+	for failed, starts := range map[forestall.ResourceID]bool{"shop-3": true, "shop-2": false, primaryNotServing: false} {
+		in := synchronous(forestall.StrictSync)
+		in.Spec.Standbys[0].When.Always = true
+		former := &in.Members[1]
+		former.Role, former.Phase, former.PhaseSince = forestall.RoleNone, forestall.Quarantine, fixture.Noon
+		in.Attempts = []situation.Attempt{{Kind: forestall.PreProvision, Failures: 2, Destinations: []forestall.ResourceID{"shop-3", failed}, EndedAt: fixture.Noon}}
+		if d := Decide(in); d.Class != "rejoin" || (d.Operation != "") != starts {
+			t.Errorf("right after a failure of %q, want a rejoin to start: %t; decided %s: %s", failed, starts, d.Class, d.Reason)
+		}
+	}
+}
+
 func TestNewStandbyAvoidsNodeWithExistingCopy(t *testing.T) {
 	in := synchronous(forestall.StrictSync)
 	in.Spec.Standbys = []forestall.StandbyRule{{When: forestall.StandbyWhen{Always: true}, Environment: "west", Tier: forestall.Hot, Count: 2}}

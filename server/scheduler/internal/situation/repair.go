@@ -23,6 +23,16 @@ func (k *Group) FailedRejoins(m *Member) int {
 	return failures
 }
 
+// RepeatsFailure reports whether p follows a failed attempt at the same thing. A database copy's
+// rejoin does not repeat that of another copy, unless the primary caused the failure.
+func (k *Group) RepeatsFailure(p Proposal) bool {
+	a := k.Attempt(p.Kind)
+	if p.Kind == forestall.PreProvision && p.Destination != nil && k.Can.HoldsData {
+		return k.FailedRejoins(p.Destination) > 0 || slices.Contains(a.Destinations, "")
+	}
+	return a.Failures > 0
+}
+
 // FailuresOnNodeOf counts the consecutive failed attempts to make a standby on the node that p uses.
 func (k *Group) FailuresOnNodeOf(p Proposal) int {
 	var node forestall.NodeID
