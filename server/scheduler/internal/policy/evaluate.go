@@ -66,8 +66,8 @@ func Evaluate(k *situation.Group, class string, p situation.Proposal) Verdict {
 	p.Why += describeFollowers(k, p) + blockedCommits(k, p)
 	d := decisionFor(k, p)
 	d.Class = cmp.Or(p.Class, class)
-	explainRemedy(k, &p, &d)
 	d.Guards = guardsFor(k, p)
+	explainRemedy(k, &p, &d)
 	var vetoes []forestall.Guard
 	for _, g := range d.Guards {
 		if !g.OK && (k.In.Asked == nil || !guards.Overridable(g.Name)) {
@@ -218,7 +218,8 @@ func explainRemedy(k *situation.Group, p *situation.Proposal, d *forestall.Decis
 		return
 	}
 	g, series := guards.RemedyGuardFor(k, *p)
-	if series != "" && g.OK {
+	otherCause := slices.ContainsFunc(d.Guards, func(g forestall.Guard) bool { return g.Name == "cause" && !g.OK })
+	if series != "" && g.OK && !otherCause {
 		p.Why += "; this should help because " + g.Value
 	}
 	p.Why += CommandStatus(k)

@@ -99,6 +99,13 @@ func TestMoveIsBlockedUnlessItRemovesRisk(t *testing.T) {
 	})
 }
 
+func TestMoveIsNotCalledHelpfulIfItsCauseBlocksIt(t *testing.T) {
+	d := Decide(atRisk("memory.heap", func(in *situation.Snapshot) { in.Members[0].Score.Cause = forestall.CauseWorkload }))
+	if !strings.Contains(d.Reason, "guard cause") || strings.Contains(d.Reason, "should help") {
+		t.Error(d.Reason)
+	}
+}
+
 func TestIneffectiveMoveIsSuspended(t *testing.T) {
 	const bad, good = forestall.RemedyIneffective, forestall.RemedyCured
 	leak := func(ago time.Duration, results ...forestall.RemedyResult) func(*situation.Snapshot) {
