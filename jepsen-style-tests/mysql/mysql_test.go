@@ -42,18 +42,22 @@ type situation struct {
 	run    func(*testing.T, *group)
 }
 
-// runSituations runs the situations in parallel on one cluster, because they mostly wait.
-func runSituations(t *testing.T, all []situation) {
+// test runs the situation on a cluster of its own.
+func (c situation) test(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes minutes")
 	}
-	s := newSite(t)
+	g := newSite(t).newGroup(t, c.name, c.copies)
+	c.run(t, g)
+	g.verify()
+}
+
+// runSituations runs the situations in parallel, because they mostly wait.
+func runSituations(t *testing.T, all []situation) {
 	for _, c := range all {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			g := s.newGroup(t, c.name, c.copies)
-			c.run(t, g)
-			g.verify()
+			c.test(t)
 		})
 	}
 }
@@ -71,10 +75,11 @@ func TestHostFaults(t *testing.T) {
 }
 
 func TestReplicationFaults(t *testing.T) {
+	// It runs alone, because all simulated hosts report the machine's memory. Other groups would degrade its standby.
+	t.Run("disk", situation{"disk", 2, fillingBinlogDisk}.test)
 	runSituations(t, []situation{
 		{"errant", 3, errantTransaction},
 		{"writers", 3, longAndPrivilegedWrites},
-		{"disk", 2, fillingBinlogDisk},
 		{"full", 3, switchoverWithFullStandby},
 		{"purged", 2, purgedBinlogs},
 		{"topology", 4, readsAndStandbyOptions},
@@ -125,6 +130,7 @@ func failoverDuringBackup(t *testing.T, g *group) {
 	g.stopClients()
 	check(t, backup.Exec(t.Context(), "DO SLEEP(2)"))
 	g.failOverPastPreferred()
+	backup.Close() // on MySQL, its lock survives the rejoin
 }
 
 func failoverWithFailedApplier(t *testing.T, g *group) {

@@ -33,8 +33,7 @@ func check(t *testing.T, err error) {
 	}
 }
 
-// site is a cluster with one server and one router. Each test adds hosts of its own, so tests can
-// share a site and run in parallel.
+// site is a cluster with one server and one router.
 type site struct {
 	*localcluster.Cluster
 	dir     string
@@ -42,9 +41,8 @@ type site struct {
 	clients *host.Host
 	router  node
 
-	joining sync.Mutex // guards Cluster.Agents
-	mu      sync.Mutex // guards hosts
-	hosts   map[string]*host.Host
+	mu    sync.Mutex // guards hosts
+	hosts map[string]*host.Host
 }
 
 // node is a host with an agent. It is alone in the environment of the same name.
@@ -53,12 +51,17 @@ type node struct {
 	agent *local.Process
 }
 
+// sweeping keeps host.Workplace from sweeping while another test creates or removes its directory.
+var sweeping sync.Mutex
+
 func newSite(t *testing.T) *site {
 	need.Root(t, "to create namespaces")
 	need.Program(t, *server)
 	bin, err := filepath.Abs("../../bin")
 	check(t, err)
+	sweeping.Lock()
 	dir, remove, err := host.Workplace()
+	sweeping.Unlock()
 	check(t, err)
 	s := &site{dir: dir, lan: lan.New(1), hosts: map[string]*host.Host{}}
 	t.Cleanup(func() {
@@ -71,6 +74,8 @@ func newSite(t *testing.T) *site {
 			}
 		}
 		s.lan.Close()
+		sweeping.Lock()
+		defer sweeping.Unlock()
 		check(t, remove())
 	})
 	check(t, os.WriteFile(dir+"/password", []byte("replication"), 0o600))
@@ -101,8 +106,6 @@ func (s *site) boot(t *testing.T, name string) *host.Host {
 func (s *site) addNode(t *testing.T, name string) node {
 	h := s.boot(t, name)
 	check(t, s.AddEnvironment(t.Context(), name))
-	s.joining.Lock()
-	defer s.joining.Unlock()
 	check(t, s.StartAgent(t.Context(), name, name))
 	return node{h, s.Agents[name]}
 }

@@ -19,7 +19,7 @@ deps-database:
 test-mysql: ## Test MariaDB, or DATABASE=mysql, under host and replication faults (root; RUN selects tests)
 test-mysql-short: ## Create a MariaDB group, switch over, fail over and rejoin (root)
 test-mysql test-mysql-short: DATABASE ?= mariadb
-test-mysql test-mysql-short: PARALLEL ?= $(if $(filter mysql,$(DATABASE)),$(shell nproc),5)
+test-mysql test-mysql-short: PARALLEL ?= $(shell nproc)
 test-mysql test-mysql-short: build deps-database
 	@tools/apt-get.sh ip:iproute2 mkfs.ext4:e2fsprogs
 	go test -vet=off -tags grpcnotrace,smoke -count=1 -v -timeout 30m -parallel $(PARALLEL) $(if $(filter %-short,$@),-short) -run='$(RUN)' ./jepsen-style-tests/mysql \
