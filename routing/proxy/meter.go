@@ -73,6 +73,7 @@ type meter struct {
 
 	asked     atomic.Int64 // since when the client waits for a response, in Unix nanoseconds, or 0
 	responded atomic.Bool
+	timed     atomic.Bool // the first request's latency is recorded; a server's greeting may precede that request
 	streams   atomic.Bool // HTTP/2 or WebSocket, in which the two sides do not take turns
 }
 
@@ -133,14 +134,16 @@ func (m *meter) onResponse(chunk []byte) {
 			m.streams.Store(true)
 		}
 	}
+	if asked != 0 && !m.timed.Swap(true) {
+		m.mu.Lock()
+		m.addLatency(time.Since(time.Unix(0, asked)))
+		m.mu.Unlock()
+	}
 	if m.responded.Swap(true) {
 		return
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if asked != 0 {
-		m.addLatency(time.Since(time.Unix(0, asked)))
-	}
 	how := balance.Answered
 	if isHTTP && chunk[9] == '5' {
 		how = balance.Failed

@@ -47,14 +47,14 @@ func (s *Store) noteClients(node forestall.NodeID, st forestall.RouterStatus, at
 		if r == nil || i < 0 {
 			continue
 		}
-		before := last.Endpoints[i]
+		before, metered := last.Endpoints[i], r.metered || r.holdsData && countsOpenConnections(&st, &e)
 		switch {
 		case e.Failed > before.Failed && e.Served <= before.Served: // Failed includes timeouts, such as those of long polls
 			r.clients.failedAt = at
 		case slices.Contains(r.failingFrom, node): // its open connections may hang
 		case e.Bytes > before.Bytes, e.Total > before.Total, e.Served > before.Served:
 			r.clients.activeAt = at
-		case e.Open > 0 && !r.metered && (e.Served == 0 || e.LongestWait > 0): // an idle HTTP connection does not count, because its client may be cut off
+		case e.Open > 0 && !metered && (e.Served == 0 || e.LongestWait > 0): // an idle HTTP connection does not count, because its client may be cut off
 			r.clients.activeAt = at
 		}
 		if node != r.owner && e.Total > before.Total {
@@ -65,6 +65,12 @@ func (s *Store) noteClients(node forestall.NodeID, st forestall.RouterStatus, at
 			r.noteRates(before, e, at)
 		}
 	}
+}
+
+// countsOpenConnections reports whether e.Bytes includes the open connections of a TCP route. An integration
+// may count them only when they close. So does the router of an earlier release, which reports no latencies.
+func countsOpenConnections(st *forestall.RouterStatus, e *forestall.EndpointStatus) bool {
+	return len(st.Unchecked) == 0 && e.Latency != forestall.LatencyCounts{}
 }
 
 func (c *clients) noteResponses(before, e forestall.EndpointStatus, remote bool, at time.Time) {

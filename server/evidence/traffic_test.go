@@ -66,3 +66,30 @@ func TestRequestThatAwaitsItsResponseIsTraffic(t *testing.T) {
 		t.Error("the connection counts as idle")
 	}
 }
+
+func TestStalledDatabaseConnectionsOfATCPRouteAreNoTraffic(t *testing.T) {
+	for name, c := range map[string]struct {
+		latency      forestall.LatencyCounts
+		integrations []string
+		bytes        uint64
+		active       bool
+	}{
+		"commits wait, and the clients are cut off": {latency: forestall.LatencyCounts{2}},
+		"data flows":                   {latency: forestall.LatencyCounts{2}, bytes: 100, active: true},
+		"router of an earlier release": {active: true},
+		"integration":                  {latency: forestall.LatencyCounts{2}, integrations: []string{"HAProxy backend orders"}, active: true},
+	} {
+		s, r := newStore(t), &resource{}
+		s.resources["orders-1"], r.holdsData = r, true
+		status := func(bytes uint64) forestall.RouterStatus {
+			return forestall.RouterStatus{Group: "orders", Unchecked: c.integrations, Endpoints: []forestall.EndpointStatus{
+				{Resource: "orders-1", Open: 2, Total: 2, Bytes: bytes, Latency: c.latency, LongestWait: 1},
+			}}
+		}
+		s.routers["orders"] = map[forestall.NodeID]forestall.RouterStatus{"n1": status(0)}
+		s.noteClients("n1", status(c.bytes), at(1))
+		if active := !r.clients.activeAt.IsZero(); active != c.active {
+			t.Errorf("%s: active is %t", name, active)
+		}
+	}
+}
