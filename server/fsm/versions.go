@@ -17,7 +17,7 @@ type FeatureVersion uint32
 // The range of feature versions.
 const (
 	// Newest is the highest cluster feature version that this release supports.
-	Newest = ReasonCodes
+	Newest = PositiveProof
 	// Previous is that of the previous release. Upgrades cannot skip a release, so the leader raises a
 	// lower version to it at once, unless that would change the meaning of a stored spec.
 	Previous FeatureVersion = 6
@@ -160,6 +160,9 @@ const (
 	// Tolerances derives a group's lease from policy.on_failure.grace, and gives new groups longer
 	// defaults (docs/adr/0327).
 	Tolerances FeatureVersion = 7
+
+	// PositiveProof stores the evidence that promotions, deletions and new copies need.
+	PositiveProof FeatureVersion = 8
 )
 
 // checkSupported returns ErrTooNew for the feature version of a later release.
