@@ -43,7 +43,7 @@ var table = []layer{
 		packages: "server/fsm", may: apiTypes + "server/fsm/wire", third: protobuf + "github.com/hashicorp/go-immutable-radix/v2",
 		why: "the state machine is deterministic, and checks the planner independently",
 	},
-	{packages: "server/internal/facts server/internal/federation/sites", may: apiTypes + "server/fsm", why: "pure functions of the state"},
+	{packages: "server/internal/facts server/internal/federation/sites", may: apiTypes + "server/fsm internal/disposal", why: "pure functions of the state"},
 	{packages: planner + "situation", may: planning, why: "the planner's input"},
 	{packages: planner + "health " + planner + "placement " + planner + "fixture", may: situation, why: "independent of guards and rules"},
 	{packages: planner + "guards " + planner + "vm", may: situation + planner + "placement " + planner + "guards", why: "the policy table selects rules and guards, not the reverse"},
@@ -126,6 +126,6 @@ var table = []layer{
 // pure lists the packages whose results must depend only on their arguments. steady lists
 // those that must also not depend on map iteration order.
 const (
-	steady = "server/fsm server/scheduler/... server/internal/facts "
+	steady = "server/fsm server/scheduler/... server/internal/facts internal/disposal "
 	pure   = steady + ". api/forestall scoring/... server/fsm/wire server/operation server/reconcile routing"
 )
