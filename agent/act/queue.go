@@ -103,6 +103,7 @@ func (s TaskEffect) After(t forestall.Task, ok bool) TaskEffect {
 func Result(got drivers.Result, err error) forestall.TaskResult {
 	if err != nil {
 		failed := forestall.TaskResult{Message: err.Error(), Address: got.Address, Empty: got.Empty, Refused: errors.Is(err, forestall.ErrRefused)}
+		failed.Cause, failed.Remedy = drivers.CauseOf(err)
 		if errors.Is(err, drivers.ErrOutdated) { // no other failure has a position
 			failed.Position = got.Position
 		}

@@ -291,7 +291,10 @@ func (r *Runner) run(ctx, tctx context.Context, t *forestall.Task) {
 // do checks the epoch of t and calls the driver. If the call is interrupted, the result
 // includes the resource's status.
 func (r *Runner) do(ctx context.Context, t forestall.Task) forestall.TaskResult {
-	no := func(err error) forestall.TaskResult { return forestall.TaskResult{Message: err.Error()} }
+	no := func(err error) forestall.TaskResult {
+		cause, remedy := drivers.CauseOf(err)
+		return forestall.TaskResult{Message: err.Error(), Cause: cause, Remedy: remedy}
+	}
 	var spec forestall.GroupSpec
 	if err := json.Unmarshal(t.Spec, &spec); err != nil {
 		return no(fmt.Errorf("parse the task's group spec: %w", err))
@@ -351,6 +354,9 @@ func (r *Runner) do(ctx context.Context, t forestall.Task) forestall.TaskResult 
 		err = context.Cause(ctx)
 	case vctx.Err() != nil:
 		err = fmt.Errorf("timed out after %v (%w)", timeout, err)
+		if t.Verb == forestall.VerbProvision {
+			err = drivers.Because(forestall.RepairSlow, "", err)
+		}
 	default:
 		return Result(got, err)
 	}

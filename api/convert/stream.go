@@ -277,7 +277,7 @@ func TaskUpdate(r forestall.TaskResult) *forestallpb.TaskUpdate {
 	return &forestallpb.TaskUpdate{
 		Id: string(r.ID), Done: r.Done, Ok: r.OK, Message: r.Message, Address: r.Address, Empty: r.Empty, Took: Duration(r.Took), Progress: int32(r.Progress),
 		Position: position(r.Position), Refused: r.Refused, Presence: string(r.Presence), Takeover: takeoverFindings(r.Takeover), Workloads: r.Workloads, Logs: r.Logs,
-		Warning: r.Warning, Paused: Duration(r.Paused),
+		Warning: r.Warning, Paused: Duration(r.Paused), Cause: string(r.Cause), Remedy: r.Remedy,
 	}
 }
 
@@ -287,7 +287,7 @@ func FromTaskUpdate(r *forestallpb.TaskUpdate) forestall.TaskResult {
 		ID: forestall.TaskID(r.GetId()), Done: r.GetDone(), OK: r.GetOk(), Message: r.GetMessage(), Address: r.GetAddress(),
 		Empty: r.GetEmpty(), Took: FromDuration(r.GetTook()), Progress: int(r.GetProgress()), Position: fromPosition(r.GetPosition()),
 		Refused: r.GetRefused(), Presence: forestall.Presence(r.GetPresence()), Takeover: fromTakeoverFindings(r.GetTakeover()), Workloads: r.GetWorkloads(), Logs: r.GetLogs(),
-		Warning: r.GetWarning(), Paused: FromDuration(r.GetPaused()),
+		Warning: r.GetWarning(), Paused: FromDuration(r.GetPaused()), Cause: forestall.RepairCause(r.GetCause()), Remedy: r.GetRemedy(),
 	}
 }
 
@@ -348,6 +348,7 @@ func Resource(r forestall.Resource) *forestallpb.Resource {
 		Flaps: int32(r.Flaps), Restarts: int32(r.Restarts), Reason: r.Reason, Code: string(r.Code), Index: r.Index, State: string(r.State()),
 		Fenceable: r.Fenceable, Joined: r.Joined, StaleSince: Time(r.StaleSince), Artifact: r.Artifact, Revision: int32(r.Revision), Vm: vmInfo(r.VM),
 		Standby: standbyOptions(r.Standby), Misplaced: r.Misplaced, Lagging: r.Lagging, Diverged: r.Diverged, Stopped: r.Stopped,
+		Repair: repairFailure(r.Repair),
 	}
 }
 
@@ -362,5 +363,6 @@ func FromResource(r *forestallpb.Resource) forestall.Resource {
 		Restarts: int(r.GetRestarts()), Reason: r.GetReason(), Code: forestall.ReasonCode(r.GetCode()), Index: r.GetIndex(), Fenceable: r.GetFenceable(), Joined: r.GetJoined(),
 		StaleSince: FromTime(r.GetStaleSince()), Artifact: r.GetArtifact(), Revision: int(r.GetRevision()), VM: fromVMInfo(r.GetVm()),
 		Standby: fromStandbyOptions(r.GetStandby()), Misplaced: r.GetMisplaced(), Lagging: r.GetLagging(), Diverged: r.GetDiverged(), Stopped: r.GetStopped(),
+		Repair: fromRepairFailure(r.GetRepair()),
 	}
 }

@@ -153,6 +153,9 @@ type Resource struct {
 	Stopped bool `json:"stopped,omitempty"`
 	// Revision is the process configuration that it runs; see Revisions.
 	Revision int `json:"revision,omitempty"`
+	// Repair is set from a failed rejoin until the resource is ready or active again. It is stored
+	// from cluster feature version 8.
+	Repair RepairFailure `json:"repair,omitzero"`
 }
 
 // State returns the display state of r.

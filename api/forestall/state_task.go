@@ -100,4 +100,7 @@ type TaskResult struct {
 	Warning string `json:"warning,omitempty"`
 	// Paused is how long a live migration paused the guest, or 0 if that is unknown.
 	Paused Duration `json:"paused,omitempty"`
+	// Cause and Remedy classify the failure of VerbProvision. They may be empty.
+	Cause  RepairCause `json:"cause,omitempty"`
+	Remedy string      `json:"remedy,omitempty"`
 }

@@ -7358,6 +7358,8 @@ type TaskUpdate struct {
 	Logs          string                 `protobuf:"bytes,420,opt,name=logs,proto3" json:"logs,omitempty"`           // result of read-logs, JSON
 	Warning       string                 `protobuf:"bytes,430,opt,name=warning,proto3" json:"warning,omitempty"`     // a problem that did not make the task fail
 	Paused        *durationpb.Duration   `protobuf:"bytes,431,opt,name=paused,proto3" json:"paused,omitempty"`       // how long a live migration paused the guest, if known
+	Cause         string                 `protobuf:"bytes,450,opt,name=cause,proto3" json:"cause,omitempty"`         // of a failed provision; see RepairFailure
+	Remedy        string                 `protobuf:"bytes,451,opt,name=remedy,proto3" json:"remedy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7502,6 +7504,20 @@ func (x *TaskUpdate) GetPaused() *durationpb.Duration {
 		return x.Paused
 	}
 	return nil
+}
+
+func (x *TaskUpdate) GetCause() string {
+	if x != nil {
+		return x.Cause
+	}
+	return ""
+}
+
+func (x *TaskUpdate) GetRemedy() string {
+	if x != nil {
+		return x.Remedy
+	}
+	return ""
 }
 
 // TakeoverFindings is the result of a takeover check. Each text includes its remedy.
@@ -10312,7 +10328,7 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\rfailed_checks\x18\f \x03(\v2\x19.forestall.v1.FailedCheckR\ffailedChecks\"?\n" +
 	"\vFailedCheck\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x1a\n" +
-	"\bresource\x18\x02 \x01(\tR\bresource\"\x80\x04\n" +
+	"\bresource\x18\x02 \x01(\tR\bresource\"\xb0\x04\n" +
 	"\n" +
 	"TaskUpdate\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
@@ -10331,7 +10347,9 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\tworkloads\x18\x86\x03 \x01(\tR\tworkloads\x12\x13\n" +
 	"\x04logs\x18\xa4\x03 \x01(\tR\x04logs\x12\x19\n" +
 	"\awarning\x18\xae\x03 \x01(\tR\awarning\x122\n" +
-	"\x06paused\x18\xaf\x03 \x01(\v2\x19.google.protobuf.DurationR\x06paused\"\x96\x01\n" +
+	"\x06paused\x18\xaf\x03 \x01(\v2\x19.google.protobuf.DurationR\x06paused\x12\x15\n" +
+	"\x05cause\x18\xc2\x03 \x01(\tR\x05cause\x12\x17\n" +
+	"\x06remedy\x18\xc3\x03 \x01(\tR\x06remedy\"\x96\x01\n" +
 	"\x10TakeoverFindings\x12\x18\n" +
 	"\ablocker\x18\x01 \x01(\tR\ablocker\x12!\n" +
 	"\fmove_blocker\x18\x02 \x01(\tR\vmoveBlocker\x12\x18\n" +

@@ -5441,6 +5441,7 @@ type Resource struct {
 	Stopped       bool            `protobuf:"varint,390,opt,name=stopped,proto3" json:"stopped,omitempty"`     // because of the state or libvirt.state in its spec
 	Revision      int32           `protobuf:"varint,410,opt,name=revision,proto3" json:"revision,omitempty"`   // process configuration that it runs
 	Code          string          `protobuf:"bytes,420,opt,name=code,proto3" json:"code,omitempty"`            // classifies the reason: own-limit, or empty
+	Repair        *RepairFailure  `protobuf:"bytes,450,opt,name=repair,proto3" json:"repair,omitempty"`        // set from a failed rejoin until it is ready or active again
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5727,6 +5728,90 @@ func (x *Resource) GetCode() string {
 	return ""
 }
 
+func (x *Resource) GetRepair() *RepairFailure {
+	if x != nil {
+		return x.Repair
+	}
+	return nil
+}
+
+// The last failed attempt to make a copy of a database a standby again.
+type RepairFailure struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Cause         string                 `protobuf:"bytes,1,opt,name=cause,proto3" json:"cause,omitempty"` // source, configuration, slow, host, diverged or unknown; only diverged data is replaced
+	Error         string                 `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
+	Remedy        string                 `protobuf:"bytes,3,opt,name=remedy,proto3" json:"remedy,omitempty"`
+	Failures      int32                  `protobuf:"varint,4,opt,name=failures,proto3" json:"failures,omitempty"` // consecutive failed attempts, whatever their causes
+	At            *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=at,proto3" json:"at,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RepairFailure) Reset() {
+	*x = RepairFailure{}
+	mi := &file_forestall_v1_types_proto_msgTypes[54]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RepairFailure) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RepairFailure) ProtoMessage() {}
+
+func (x *RepairFailure) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[54]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RepairFailure.ProtoReflect.Descriptor instead.
+func (*RepairFailure) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{54}
+}
+
+func (x *RepairFailure) GetCause() string {
+	if x != nil {
+		return x.Cause
+	}
+	return ""
+}
+
+func (x *RepairFailure) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+func (x *RepairFailure) GetRemedy() string {
+	if x != nil {
+		return x.Remedy
+	}
+	return ""
+}
+
+func (x *RepairFailure) GetFailures() int32 {
+	if x != nil {
+		return x.Failures
+	}
+	return 0
+}
+
+func (x *RepairFailure) GetAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.At
+	}
+	return nil
+}
+
 type Evidence struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Resource      string                 `protobuf:"bytes,1,opt,name=resource,proto3" json:"resource,omitempty"`
@@ -5752,7 +5837,7 @@ type Evidence struct {
 
 func (x *Evidence) Reset() {
 	*x = Evidence{}
-	mi := &file_forestall_v1_types_proto_msgTypes[54]
+	mi := &file_forestall_v1_types_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5764,7 +5849,7 @@ func (x *Evidence) String() string {
 func (*Evidence) ProtoMessage() {}
 
 func (x *Evidence) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[54]
+	mi := &file_forestall_v1_types_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5777,7 +5862,7 @@ func (x *Evidence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Evidence.ProtoReflect.Descriptor instead.
 func (*Evidence) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{54}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Evidence) GetResource() string {
@@ -5912,7 +5997,7 @@ type Forecast struct {
 
 func (x *Forecast) Reset() {
 	*x = Forecast{}
-	mi := &file_forestall_v1_types_proto_msgTypes[55]
+	mi := &file_forestall_v1_types_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5924,7 +6009,7 @@ func (x *Forecast) String() string {
 func (*Forecast) ProtoMessage() {}
 
 func (x *Forecast) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[55]
+	mi := &file_forestall_v1_types_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5937,7 +6022,7 @@ func (x *Forecast) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forecast.ProtoReflect.Descriptor instead.
 func (*Forecast) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{55}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Forecast) GetMedian() *durationpb.Duration {
@@ -5996,7 +6081,7 @@ type FailureScore struct {
 
 func (x *FailureScore) Reset() {
 	*x = FailureScore{}
-	mi := &file_forestall_v1_types_proto_msgTypes[56]
+	mi := &file_forestall_v1_types_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6008,7 +6093,7 @@ func (x *FailureScore) String() string {
 func (*FailureScore) ProtoMessage() {}
 
 func (x *FailureScore) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[56]
+	mi := &file_forestall_v1_types_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6021,7 +6106,7 @@ func (x *FailureScore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailureScore.ProtoReflect.Descriptor instead.
 func (*FailureScore) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{56}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *FailureScore) GetResource() string {
@@ -6120,7 +6205,7 @@ type NodeRisk struct {
 
 func (x *NodeRisk) Reset() {
 	*x = NodeRisk{}
-	mi := &file_forestall_v1_types_proto_msgTypes[57]
+	mi := &file_forestall_v1_types_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6132,7 +6217,7 @@ func (x *NodeRisk) String() string {
 func (*NodeRisk) ProtoMessage() {}
 
 func (x *NodeRisk) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[57]
+	mi := &file_forestall_v1_types_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6145,7 +6230,7 @@ func (x *NodeRisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRisk.ProtoReflect.Descriptor instead.
 func (*NodeRisk) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{57}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *NodeRisk) GetPercent() float64 {
@@ -6175,7 +6260,7 @@ type WatchedSeries struct {
 
 func (x *WatchedSeries) Reset() {
 	*x = WatchedSeries{}
-	mi := &file_forestall_v1_types_proto_msgTypes[58]
+	mi := &file_forestall_v1_types_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6187,7 +6272,7 @@ func (x *WatchedSeries) String() string {
 func (*WatchedSeries) ProtoMessage() {}
 
 func (x *WatchedSeries) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[58]
+	mi := &file_forestall_v1_types_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6200,7 +6285,7 @@ func (x *WatchedSeries) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchedSeries.ProtoReflect.Descriptor instead.
 func (*WatchedSeries) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{58}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *WatchedSeries) GetResource() string {
@@ -6245,7 +6330,7 @@ type HostReport struct {
 
 func (x *HostReport) Reset() {
 	*x = HostReport{}
-	mi := &file_forestall_v1_types_proto_msgTypes[59]
+	mi := &file_forestall_v1_types_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6257,7 +6342,7 @@ func (x *HostReport) String() string {
 func (*HostReport) ProtoMessage() {}
 
 func (x *HostReport) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[59]
+	mi := &file_forestall_v1_types_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6270,7 +6355,7 @@ func (x *HostReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostReport.ProtoReflect.Descriptor instead.
 func (*HostReport) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{59}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *HostReport) GetRisk() *NodeRisk {
@@ -6320,7 +6405,7 @@ type WatchdogCheck struct {
 
 func (x *WatchdogCheck) Reset() {
 	*x = WatchdogCheck{}
-	mi := &file_forestall_v1_types_proto_msgTypes[60]
+	mi := &file_forestall_v1_types_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6332,7 +6417,7 @@ func (x *WatchdogCheck) String() string {
 func (*WatchdogCheck) ProtoMessage() {}
 
 func (x *WatchdogCheck) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[60]
+	mi := &file_forestall_v1_types_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6345,7 +6430,7 @@ func (x *WatchdogCheck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchdogCheck.ProtoReflect.Descriptor instead.
 func (*WatchdogCheck) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{60}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *WatchdogCheck) GetDevice() string {
@@ -6382,7 +6467,7 @@ type ShadowScore struct {
 
 func (x *ShadowScore) Reset() {
 	*x = ShadowScore{}
-	mi := &file_forestall_v1_types_proto_msgTypes[61]
+	mi := &file_forestall_v1_types_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6394,7 +6479,7 @@ func (x *ShadowScore) String() string {
 func (*ShadowScore) ProtoMessage() {}
 
 func (x *ShadowScore) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[61]
+	mi := &file_forestall_v1_types_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6407,7 +6492,7 @@ func (x *ShadowScore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShadowScore.ProtoReflect.Descriptor instead.
 func (*ShadowScore) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{61}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ShadowScore) GetModel() string {
@@ -6457,7 +6542,7 @@ type Contribution struct {
 
 func (x *Contribution) Reset() {
 	*x = Contribution{}
-	mi := &file_forestall_v1_types_proto_msgTypes[62]
+	mi := &file_forestall_v1_types_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6469,7 +6554,7 @@ func (x *Contribution) String() string {
 func (*Contribution) ProtoMessage() {}
 
 func (x *Contribution) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[62]
+	mi := &file_forestall_v1_types_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6482,7 +6567,7 @@ func (x *Contribution) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Contribution.ProtoReflect.Descriptor instead.
 func (*Contribution) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{62}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Contribution) GetSignal() string {
@@ -6545,7 +6630,7 @@ type Observed struct {
 
 func (x *Observed) Reset() {
 	*x = Observed{}
-	mi := &file_forestall_v1_types_proto_msgTypes[63]
+	mi := &file_forestall_v1_types_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6557,7 +6642,7 @@ func (x *Observed) String() string {
 func (*Observed) ProtoMessage() {}
 
 func (x *Observed) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[63]
+	mi := &file_forestall_v1_types_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6570,7 +6655,7 @@ func (x *Observed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Observed.ProtoReflect.Descriptor instead.
 func (*Observed) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{63}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Observed) GetResource() string {
@@ -6756,7 +6841,7 @@ type BrokenGlass struct {
 
 func (x *BrokenGlass) Reset() {
 	*x = BrokenGlass{}
-	mi := &file_forestall_v1_types_proto_msgTypes[64]
+	mi := &file_forestall_v1_types_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6768,7 +6853,7 @@ func (x *BrokenGlass) String() string {
 func (*BrokenGlass) ProtoMessage() {}
 
 func (x *BrokenGlass) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[64]
+	mi := &file_forestall_v1_types_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6781,7 +6866,7 @@ func (x *BrokenGlass) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrokenGlass.ProtoReflect.Descriptor instead.
 func (*BrokenGlass) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{64}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *BrokenGlass) GetId() string {
@@ -6848,7 +6933,7 @@ type DataState struct {
 
 func (x *DataState) Reset() {
 	*x = DataState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[65]
+	mi := &file_forestall_v1_types_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6860,7 +6945,7 @@ func (x *DataState) String() string {
 func (*DataState) ProtoMessage() {}
 
 func (x *DataState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[65]
+	mi := &file_forestall_v1_types_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6873,7 +6958,7 @@ func (x *DataState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DataState.ProtoReflect.Descriptor instead.
 func (*DataState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{65}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *DataState) GetRole() string {
@@ -6978,7 +7063,7 @@ type Synchrony struct {
 
 func (x *Synchrony) Reset() {
 	*x = Synchrony{}
-	mi := &file_forestall_v1_types_proto_msgTypes[66]
+	mi := &file_forestall_v1_types_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6990,7 +7075,7 @@ func (x *Synchrony) String() string {
 func (*Synchrony) ProtoMessage() {}
 
 func (x *Synchrony) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[66]
+	mi := &file_forestall_v1_types_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7003,7 +7088,7 @@ func (x *Synchrony) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Synchrony.ProtoReflect.Descriptor instead.
 func (*Synchrony) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{66}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Synchrony) GetK() int32 {
@@ -7031,7 +7116,7 @@ type Position struct {
 
 func (x *Position) Reset() {
 	*x = Position{}
-	mi := &file_forestall_v1_types_proto_msgTypes[67]
+	mi := &file_forestall_v1_types_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7043,7 +7128,7 @@ func (x *Position) String() string {
 func (*Position) ProtoMessage() {}
 
 func (x *Position) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[67]
+	mi := &file_forestall_v1_types_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7056,7 +7141,7 @@ func (x *Position) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Position.ProtoReflect.Descriptor instead.
 func (*Position) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{67}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Position) GetTimeline() uint32 {
@@ -7128,7 +7213,7 @@ type Operation struct {
 
 func (x *Operation) Reset() {
 	*x = Operation{}
-	mi := &file_forestall_v1_types_proto_msgTypes[68]
+	mi := &file_forestall_v1_types_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7140,7 +7225,7 @@ func (x *Operation) String() string {
 func (*Operation) ProtoMessage() {}
 
 func (x *Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[68]
+	mi := &file_forestall_v1_types_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7153,7 +7238,7 @@ func (x *Operation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operation.ProtoReflect.Descriptor instead.
 func (*Operation) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{68}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Operation) GetId() string {
@@ -7490,7 +7575,7 @@ type RolloutProgress struct {
 
 func (x *RolloutProgress) Reset() {
 	*x = RolloutProgress{}
-	mi := &file_forestall_v1_types_proto_msgTypes[69]
+	mi := &file_forestall_v1_types_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7502,7 +7587,7 @@ func (x *RolloutProgress) String() string {
 func (*RolloutProgress) ProtoMessage() {}
 
 func (x *RolloutProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[69]
+	mi := &file_forestall_v1_types_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7515,7 +7600,7 @@ func (x *RolloutProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutProgress.ProtoReflect.Descriptor instead.
 func (*RolloutProgress) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{69}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *RolloutProgress) GetFrom() *Version {
@@ -7599,7 +7684,7 @@ type Version struct {
 
 func (x *Version) Reset() {
 	*x = Version{}
-	mi := &file_forestall_v1_types_proto_msgTypes[70]
+	mi := &file_forestall_v1_types_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7611,7 +7696,7 @@ func (x *Version) String() string {
 func (*Version) ProtoMessage() {}
 
 func (x *Version) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[70]
+	mi := &file_forestall_v1_types_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7624,7 +7709,7 @@ func (x *Version) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Version.ProtoReflect.Descriptor instead.
 func (*Version) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{70}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Version) GetArtifact() string {
@@ -7655,7 +7740,7 @@ type Revisions struct {
 
 func (x *Revisions) Reset() {
 	*x = Revisions{}
-	mi := &file_forestall_v1_types_proto_msgTypes[71]
+	mi := &file_forestall_v1_types_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7667,7 +7752,7 @@ func (x *Revisions) String() string {
 func (*Revisions) ProtoMessage() {}
 
 func (x *Revisions) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[71]
+	mi := &file_forestall_v1_types_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7680,7 +7765,7 @@ func (x *Revisions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revisions.ProtoReflect.Descriptor instead.
 func (*Revisions) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{71}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Revisions) GetLatest() int32 {
@@ -7729,7 +7814,7 @@ type Revision struct {
 
 func (x *Revision) Reset() {
 	*x = Revision{}
-	mi := &file_forestall_v1_types_proto_msgTypes[72]
+	mi := &file_forestall_v1_types_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7741,7 +7826,7 @@ func (x *Revision) String() string {
 func (*Revision) ProtoMessage() {}
 
 func (x *Revision) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[72]
+	mi := &file_forestall_v1_types_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7754,7 +7839,7 @@ func (x *Revision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revision.ProtoReflect.Descriptor instead.
 func (*Revision) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{72}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Revision) GetNumber() int32 {
@@ -7786,7 +7871,7 @@ type ManualFailover struct {
 
 func (x *ManualFailover) Reset() {
 	*x = ManualFailover{}
-	mi := &file_forestall_v1_types_proto_msgTypes[73]
+	mi := &file_forestall_v1_types_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7798,7 +7883,7 @@ func (x *ManualFailover) String() string {
 func (*ManualFailover) ProtoMessage() {}
 
 func (x *ManualFailover) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[73]
+	mi := &file_forestall_v1_types_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7811,7 +7896,7 @@ func (x *ManualFailover) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManualFailover.ProtoReflect.Descriptor instead.
 func (*ManualFailover) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{73}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ManualFailover) GetAcceptDataLoss() bool {
@@ -7852,7 +7937,7 @@ type RolloutSpec struct {
 
 func (x *RolloutSpec) Reset() {
 	*x = RolloutSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[74]
+	mi := &file_forestall_v1_types_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7864,7 +7949,7 @@ func (x *RolloutSpec) String() string {
 func (*RolloutSpec) ProtoMessage() {}
 
 func (x *RolloutSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[74]
+	mi := &file_forestall_v1_types_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7877,7 +7962,7 @@ func (x *RolloutSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutSpec.ProtoReflect.Descriptor instead.
 func (*RolloutSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{74}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *RolloutSpec) GetArtifact() string {
@@ -7950,7 +8035,7 @@ type StepRecord struct {
 
 func (x *StepRecord) Reset() {
 	*x = StepRecord{}
-	mi := &file_forestall_v1_types_proto_msgTypes[75]
+	mi := &file_forestall_v1_types_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7962,7 +8047,7 @@ func (x *StepRecord) String() string {
 func (*StepRecord) ProtoMessage() {}
 
 func (x *StepRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[75]
+	mi := &file_forestall_v1_types_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7975,7 +8060,7 @@ func (x *StepRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepRecord.ProtoReflect.Descriptor instead.
 func (*StepRecord) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{75}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *StepRecord) GetName() string {
@@ -8032,7 +8117,7 @@ type Outcome struct {
 
 func (x *Outcome) Reset() {
 	*x = Outcome{}
-	mi := &file_forestall_v1_types_proto_msgTypes[76]
+	mi := &file_forestall_v1_types_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8044,7 +8129,7 @@ func (x *Outcome) String() string {
 func (*Outcome) ProtoMessage() {}
 
 func (x *Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[76]
+	mi := &file_forestall_v1_types_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8057,7 +8142,7 @@ func (x *Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outcome.ProtoReflect.Descriptor instead.
 func (*Outcome) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{76}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Outcome) GetLabel() string {
@@ -8120,7 +8205,7 @@ type Decision struct {
 
 func (x *Decision) Reset() {
 	*x = Decision{}
-	mi := &file_forestall_v1_types_proto_msgTypes[77]
+	mi := &file_forestall_v1_types_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8132,7 +8217,7 @@ func (x *Decision) String() string {
 func (*Decision) ProtoMessage() {}
 
 func (x *Decision) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[77]
+	mi := &file_forestall_v1_types_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8145,7 +8230,7 @@ func (x *Decision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Decision.ProtoReflect.Descriptor instead.
 func (*Decision) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{77}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *Decision) GetId() string {
@@ -8329,7 +8414,7 @@ type Guard struct {
 
 func (x *Guard) Reset() {
 	*x = Guard{}
-	mi := &file_forestall_v1_types_proto_msgTypes[78]
+	mi := &file_forestall_v1_types_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8341,7 +8426,7 @@ func (x *Guard) String() string {
 func (*Guard) ProtoMessage() {}
 
 func (x *Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[78]
+	mi := &file_forestall_v1_types_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8354,7 +8439,7 @@ func (x *Guard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Guard.ProtoReflect.Descriptor instead.
 func (*Guard) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{78}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Guard) GetName() string {
@@ -8408,7 +8493,7 @@ type Hold struct {
 
 func (x *Hold) Reset() {
 	*x = Hold{}
-	mi := &file_forestall_v1_types_proto_msgTypes[79]
+	mi := &file_forestall_v1_types_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8420,7 +8505,7 @@ func (x *Hold) String() string {
 func (*Hold) ProtoMessage() {}
 
 func (x *Hold) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[79]
+	mi := &file_forestall_v1_types_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8433,7 +8518,7 @@ func (x *Hold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hold.ProtoReflect.Descriptor instead.
 func (*Hold) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{79}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *Hold) GetMode() string {
@@ -8504,7 +8589,7 @@ type Storm struct {
 
 func (x *Storm) Reset() {
 	*x = Storm{}
-	mi := &file_forestall_v1_types_proto_msgTypes[80]
+	mi := &file_forestall_v1_types_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8516,7 +8601,7 @@ func (x *Storm) String() string {
 func (*Storm) ProtoMessage() {}
 
 func (x *Storm) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[80]
+	mi := &file_forestall_v1_types_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8529,7 +8614,7 @@ func (x *Storm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Storm.ProtoReflect.Descriptor instead.
 func (*Storm) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{80}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Storm) GetEnvironment() string {
@@ -8583,7 +8668,7 @@ type Model struct {
 
 func (x *Model) Reset() {
 	*x = Model{}
-	mi := &file_forestall_v1_types_proto_msgTypes[81]
+	mi := &file_forestall_v1_types_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8595,7 +8680,7 @@ func (x *Model) String() string {
 func (*Model) ProtoMessage() {}
 
 func (x *Model) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[81]
+	mi := &file_forestall_v1_types_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8608,7 +8693,7 @@ func (x *Model) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Model.ProtoReflect.Descriptor instead.
 func (*Model) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{81}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Model) GetVersion() string {
@@ -8723,7 +8808,7 @@ type Promotion struct {
 
 func (x *Promotion) Reset() {
 	*x = Promotion{}
-	mi := &file_forestall_v1_types_proto_msgTypes[82]
+	mi := &file_forestall_v1_types_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8735,7 +8820,7 @@ func (x *Promotion) String() string {
 func (*Promotion) ProtoMessage() {}
 
 func (x *Promotion) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[82]
+	mi := &file_forestall_v1_types_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8748,7 +8833,7 @@ func (x *Promotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Promotion.ProtoReflect.Descriptor instead.
 func (*Promotion) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{82}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Promotion) GetKnown() int32 {
@@ -8791,7 +8876,7 @@ type Tally struct {
 
 func (x *Tally) Reset() {
 	*x = Tally{}
-	mi := &file_forestall_v1_types_proto_msgTypes[83]
+	mi := &file_forestall_v1_types_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8803,7 +8888,7 @@ func (x *Tally) String() string {
 func (*Tally) ProtoMessage() {}
 
 func (x *Tally) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[83]
+	mi := &file_forestall_v1_types_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8816,7 +8901,7 @@ func (x *Tally) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tally.ProtoReflect.Descriptor instead.
 func (*Tally) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{83}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Tally) GetAlarms() int32 {
@@ -8902,7 +8987,7 @@ type Alarm struct {
 
 func (x *Alarm) Reset() {
 	*x = Alarm{}
-	mi := &file_forestall_v1_types_proto_msgTypes[84]
+	mi := &file_forestall_v1_types_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8914,7 +8999,7 @@ func (x *Alarm) String() string {
 func (*Alarm) ProtoMessage() {}
 
 func (x *Alarm) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[84]
+	mi := &file_forestall_v1_types_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8927,7 +9012,7 @@ func (x *Alarm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alarm.ProtoReflect.Descriptor instead.
 func (*Alarm) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{84}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *Alarm) GetId() string {
@@ -9018,7 +9103,7 @@ type Alert struct {
 
 func (x *Alert) Reset() {
 	*x = Alert{}
-	mi := &file_forestall_v1_types_proto_msgTypes[85]
+	mi := &file_forestall_v1_types_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9030,7 +9115,7 @@ func (x *Alert) String() string {
 func (*Alert) ProtoMessage() {}
 
 func (x *Alert) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[85]
+	mi := &file_forestall_v1_types_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9043,7 +9128,7 @@ func (x *Alert) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alert.ProtoReflect.Descriptor instead.
 func (*Alert) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{85}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *Alert) GetName() string {
@@ -9122,7 +9207,7 @@ type Route struct {
 
 func (x *Route) Reset() {
 	*x = Route{}
-	mi := &file_forestall_v1_types_proto_msgTypes[86]
+	mi := &file_forestall_v1_types_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9134,7 +9219,7 @@ func (x *Route) String() string {
 func (*Route) ProtoMessage() {}
 
 func (x *Route) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[86]
+	mi := &file_forestall_v1_types_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9147,7 +9232,7 @@ func (x *Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Route.ProtoReflect.Descriptor instead.
 func (*Route) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{86}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *Route) GetGroup() string {
@@ -9199,7 +9284,7 @@ type Endpoint struct {
 
 func (x *Endpoint) Reset() {
 	*x = Endpoint{}
-	mi := &file_forestall_v1_types_proto_msgTypes[87]
+	mi := &file_forestall_v1_types_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9211,7 +9296,7 @@ func (x *Endpoint) String() string {
 func (*Endpoint) ProtoMessage() {}
 
 func (x *Endpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[87]
+	mi := &file_forestall_v1_types_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9224,7 +9309,7 @@ func (x *Endpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Endpoint.ProtoReflect.Descriptor instead.
 func (*Endpoint) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{87}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *Endpoint) GetResource() string {
@@ -9286,7 +9371,7 @@ type RouterStatus struct {
 
 func (x *RouterStatus) Reset() {
 	*x = RouterStatus{}
-	mi := &file_forestall_v1_types_proto_msgTypes[88]
+	mi := &file_forestall_v1_types_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9298,7 +9383,7 @@ func (x *RouterStatus) String() string {
 func (*RouterStatus) ProtoMessage() {}
 
 func (x *RouterStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[88]
+	mi := &file_forestall_v1_types_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9311,7 +9396,7 @@ func (x *RouterStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterStatus.ProtoReflect.Descriptor instead.
 func (*RouterStatus) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{88}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *RouterStatus) GetGroup() string {
@@ -9390,7 +9475,7 @@ type ReadStatus struct {
 
 func (x *ReadStatus) Reset() {
 	*x = ReadStatus{}
-	mi := &file_forestall_v1_types_proto_msgTypes[89]
+	mi := &file_forestall_v1_types_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9402,7 +9487,7 @@ func (x *ReadStatus) String() string {
 func (*ReadStatus) ProtoMessage() {}
 
 func (x *ReadStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[89]
+	mi := &file_forestall_v1_types_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9415,7 +9500,7 @@ func (x *ReadStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadStatus.ProtoReflect.Descriptor instead.
 func (*ReadStatus) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{89}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *ReadStatus) GetResource() string {
@@ -9458,7 +9543,7 @@ type RouteFault struct {
 
 func (x *RouteFault) Reset() {
 	*x = RouteFault{}
-	mi := &file_forestall_v1_types_proto_msgTypes[90]
+	mi := &file_forestall_v1_types_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9470,7 +9555,7 @@ func (x *RouteFault) String() string {
 func (*RouteFault) ProtoMessage() {}
 
 func (x *RouteFault) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[90]
+	mi := &file_forestall_v1_types_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9483,7 +9568,7 @@ func (x *RouteFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteFault.ProtoReflect.Descriptor instead.
 func (*RouteFault) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{90}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *RouteFault) GetGroup() string {
@@ -9529,7 +9614,7 @@ type EndpointStatus struct {
 
 func (x *EndpointStatus) Reset() {
 	*x = EndpointStatus{}
-	mi := &file_forestall_v1_types_proto_msgTypes[91]
+	mi := &file_forestall_v1_types_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9541,7 +9626,7 @@ func (x *EndpointStatus) String() string {
 func (*EndpointStatus) ProtoMessage() {}
 
 func (x *EndpointStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[91]
+	mi := &file_forestall_v1_types_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9554,7 +9639,7 @@ func (x *EndpointStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointStatus.ProtoReflect.Descriptor instead.
 func (*EndpointStatus) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{91}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *EndpointStatus) GetResource() string {
@@ -9669,7 +9754,7 @@ type Copies struct {
 
 func (x *Copies) Reset() {
 	*x = Copies{}
-	mi := &file_forestall_v1_types_proto_msgTypes[92]
+	mi := &file_forestall_v1_types_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9681,7 +9766,7 @@ func (x *Copies) String() string {
 func (*Copies) ProtoMessage() {}
 
 func (x *Copies) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[92]
+	mi := &file_forestall_v1_types_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9694,7 +9779,7 @@ func (x *Copies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Copies.ProtoReflect.Descriptor instead.
 func (*Copies) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{92}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *Copies) GetTotal() uint64 {
@@ -9745,7 +9830,7 @@ type NeedlessMoves struct {
 
 func (x *NeedlessMoves) Reset() {
 	*x = NeedlessMoves{}
-	mi := &file_forestall_v1_types_proto_msgTypes[93]
+	mi := &file_forestall_v1_types_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9757,7 +9842,7 @@ func (x *NeedlessMoves) String() string {
 func (*NeedlessMoves) ProtoMessage() {}
 
 func (x *NeedlessMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[93]
+	mi := &file_forestall_v1_types_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9770,7 +9855,7 @@ func (x *NeedlessMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NeedlessMoves.ProtoReflect.Descriptor instead.
 func (*NeedlessMoves) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{93}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *NeedlessMoves) GetWatched() *durationpb.Duration {
@@ -9804,7 +9889,7 @@ type ThresholdMoves struct {
 
 func (x *ThresholdMoves) Reset() {
 	*x = ThresholdMoves{}
-	mi := &file_forestall_v1_types_proto_msgTypes[94]
+	mi := &file_forestall_v1_types_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9816,7 +9901,7 @@ func (x *ThresholdMoves) String() string {
 func (*ThresholdMoves) ProtoMessage() {}
 
 func (x *ThresholdMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[94]
+	mi := &file_forestall_v1_types_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9829,7 +9914,7 @@ func (x *ThresholdMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThresholdMoves.ProtoReflect.Descriptor instead.
 func (*ThresholdMoves) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{94}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *ThresholdMoves) GetPercent() int32 {
@@ -9858,7 +9943,7 @@ type NearWork struct {
 
 func (x *NearWork) Reset() {
 	*x = NearWork{}
-	mi := &file_forestall_v1_types_proto_msgTypes[95]
+	mi := &file_forestall_v1_types_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9870,7 +9955,7 @@ func (x *NearWork) String() string {
 func (*NearWork) ProtoMessage() {}
 
 func (x *NearWork) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[95]
+	mi := &file_forestall_v1_types_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9883,7 +9968,7 @@ func (x *NearWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NearWork.ProtoReflect.Descriptor instead.
 func (*NearWork) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{95}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *NearWork) GetEnvironment() string {
@@ -9913,7 +9998,7 @@ type LostWeight struct {
 
 func (x *LostWeight) Reset() {
 	*x = LostWeight{}
-	mi := &file_forestall_v1_types_proto_msgTypes[96]
+	mi := &file_forestall_v1_types_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9925,7 +10010,7 @@ func (x *LostWeight) String() string {
 func (*LostWeight) ProtoMessage() {}
 
 func (x *LostWeight) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[96]
+	mi := &file_forestall_v1_types_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9938,7 +10023,7 @@ func (x *LostWeight) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostWeight.ProtoReflect.Descriptor instead.
 func (*LostWeight) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{96}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *LostWeight) GetNode() string {
@@ -9989,7 +10074,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_forestall_v1_types_proto_msgTypes[97]
+	mi := &file_forestall_v1_types_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10001,7 +10086,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[97]
+	mi := &file_forestall_v1_types_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10014,7 +10099,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{97}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *Event) GetIndex() uint64 {
@@ -10120,7 +10205,7 @@ type Server struct {
 
 func (x *Server) Reset() {
 	*x = Server{}
-	mi := &file_forestall_v1_types_proto_msgTypes[98]
+	mi := &file_forestall_v1_types_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10132,7 +10217,7 @@ func (x *Server) String() string {
 func (*Server) ProtoMessage() {}
 
 func (x *Server) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[98]
+	mi := &file_forestall_v1_types_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10145,7 +10230,7 @@ func (x *Server) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Server.ProtoReflect.Descriptor instead.
 func (*Server) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{98}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *Server) GetId() string {
@@ -10237,7 +10322,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_forestall_v1_types_proto_msgTypes[99]
+	mi := &file_forestall_v1_types_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10249,7 +10334,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[99]
+	mi := &file_forestall_v1_types_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10262,7 +10347,7 @@ func (x *JoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinToken.ProtoReflect.Descriptor instead.
 func (*JoinToken) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{99}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *JoinToken) GetId() string {
@@ -10355,7 +10440,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_forestall_v1_types_proto_msgTypes[100]
+	mi := &file_forestall_v1_types_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10367,7 +10452,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[100]
+	mi := &file_forestall_v1_types_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10380,7 +10465,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{100}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *Grant) GetName() string {
@@ -10429,7 +10514,7 @@ type Protection struct {
 
 func (x *Protection) Reset() {
 	*x = Protection{}
-	mi := &file_forestall_v1_types_proto_msgTypes[101]
+	mi := &file_forestall_v1_types_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10441,7 +10526,7 @@ func (x *Protection) String() string {
 func (*Protection) ProtoMessage() {}
 
 func (x *Protection) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[101]
+	mi := &file_forestall_v1_types_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10454,7 +10539,7 @@ func (x *Protection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Protection.ProtoReflect.Descriptor instead.
 func (*Protection) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{101}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *Protection) GetState() string {
@@ -10527,7 +10612,7 @@ type ProtectionLevel struct {
 
 func (x *ProtectionLevel) Reset() {
 	*x = ProtectionLevel{}
-	mi := &file_forestall_v1_types_proto_msgTypes[102]
+	mi := &file_forestall_v1_types_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10539,7 +10624,7 @@ func (x *ProtectionLevel) String() string {
 func (*ProtectionLevel) ProtoMessage() {}
 
 func (x *ProtectionLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[102]
+	mi := &file_forestall_v1_types_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10552,7 +10637,7 @@ func (x *ProtectionLevel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProtectionLevel.ProtoReflect.Descriptor instead.
 func (*ProtectionLevel) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{102}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *ProtectionLevel) GetState() string {
@@ -10606,7 +10691,7 @@ type Replication struct {
 
 func (x *Replication) Reset() {
 	*x = Replication{}
-	mi := &file_forestall_v1_types_proto_msgTypes[103]
+	mi := &file_forestall_v1_types_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10618,7 +10703,7 @@ func (x *Replication) String() string {
 func (*Replication) ProtoMessage() {}
 
 func (x *Replication) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[103]
+	mi := &file_forestall_v1_types_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10631,7 +10716,7 @@ func (x *Replication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replication.ProtoReflect.Descriptor instead.
 func (*Replication) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{103}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *Replication) GetRole() string {
@@ -10701,7 +10786,7 @@ type BackupState struct {
 
 func (x *BackupState) Reset() {
 	*x = BackupState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[104]
+	mi := &file_forestall_v1_types_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10713,7 +10798,7 @@ func (x *BackupState) String() string {
 func (*BackupState) ProtoMessage() {}
 
 func (x *BackupState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[104]
+	mi := &file_forestall_v1_types_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10726,7 +10811,7 @@ func (x *BackupState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupState.ProtoReflect.Descriptor instead.
 func (*BackupState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{104}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *BackupState) GetLastBackup() *timestamppb.Timestamp {
@@ -10804,7 +10889,7 @@ type ConfigState struct {
 
 func (x *ConfigState) Reset() {
 	*x = ConfigState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[105]
+	mi := &file_forestall_v1_types_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10816,7 +10901,7 @@ func (x *ConfigState) String() string {
 func (*ConfigState) ProtoMessage() {}
 
 func (x *ConfigState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[105]
+	mi := &file_forestall_v1_types_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10829,7 +10914,7 @@ func (x *ConfigState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigState.ProtoReflect.Descriptor instead.
 func (*ConfigState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{105}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *ConfigState) GetSpec() string {
@@ -10865,7 +10950,7 @@ type PendingChange struct {
 
 func (x *PendingChange) Reset() {
 	*x = PendingChange{}
-	mi := &file_forestall_v1_types_proto_msgTypes[106]
+	mi := &file_forestall_v1_types_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10877,7 +10962,7 @@ func (x *PendingChange) String() string {
 func (*PendingChange) ProtoMessage() {}
 
 func (x *PendingChange) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[106]
+	mi := &file_forestall_v1_types_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10890,7 +10975,7 @@ func (x *PendingChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PendingChange.ProtoReflect.Descriptor instead.
 func (*PendingChange) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{106}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *PendingChange) GetField() string {
@@ -10930,7 +11015,7 @@ type SpecChange struct {
 
 func (x *SpecChange) Reset() {
 	*x = SpecChange{}
-	mi := &file_forestall_v1_types_proto_msgTypes[107]
+	mi := &file_forestall_v1_types_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10942,7 +11027,7 @@ func (x *SpecChange) String() string {
 func (*SpecChange) ProtoMessage() {}
 
 func (x *SpecChange) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[107]
+	mi := &file_forestall_v1_types_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10955,7 +11040,7 @@ func (x *SpecChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpecChange.ProtoReflect.Descriptor instead.
 func (*SpecChange) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{107}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *SpecChange) GetField() string {
@@ -10996,7 +11081,7 @@ type AccessScope struct {
 
 func (x *AccessScope) Reset() {
 	*x = AccessScope{}
-	mi := &file_forestall_v1_types_proto_msgTypes[108]
+	mi := &file_forestall_v1_types_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11008,7 +11093,7 @@ func (x *AccessScope) String() string {
 func (*AccessScope) ProtoMessage() {}
 
 func (x *AccessScope) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[108]
+	mi := &file_forestall_v1_types_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11021,7 +11106,7 @@ func (x *AccessScope) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessScope.ProtoReflect.Descriptor instead.
 func (*AccessScope) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{108}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *AccessScope) GetRoles() []*RoleBinding {
@@ -11043,7 +11128,7 @@ type RoleBinding struct {
 
 func (x *RoleBinding) Reset() {
 	*x = RoleBinding{}
-	mi := &file_forestall_v1_types_proto_msgTypes[109]
+	mi := &file_forestall_v1_types_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11055,7 +11140,7 @@ func (x *RoleBinding) String() string {
 func (*RoleBinding) ProtoMessage() {}
 
 func (x *RoleBinding) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[109]
+	mi := &file_forestall_v1_types_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11068,7 +11153,7 @@ func (x *RoleBinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoleBinding.ProtoReflect.Descriptor instead.
 func (*RoleBinding) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{109}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *RoleBinding) GetRole() string {
@@ -11123,7 +11208,7 @@ type LibvirtSpec struct {
 
 func (x *LibvirtSpec) Reset() {
 	*x = LibvirtSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[110]
+	mi := &file_forestall_v1_types_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11135,7 +11220,7 @@ func (x *LibvirtSpec) String() string {
 func (*LibvirtSpec) ProtoMessage() {}
 
 func (x *LibvirtSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[110]
+	mi := &file_forestall_v1_types_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11148,7 +11233,7 @@ func (x *LibvirtSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LibvirtSpec.ProtoReflect.Descriptor instead.
 func (*LibvirtSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{110}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *LibvirtSpec) GetUri() string {
@@ -11317,7 +11402,7 @@ type LibvirtAdopt struct {
 
 func (x *LibvirtAdopt) Reset() {
 	*x = LibvirtAdopt{}
-	mi := &file_forestall_v1_types_proto_msgTypes[111]
+	mi := &file_forestall_v1_types_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11329,7 +11414,7 @@ func (x *LibvirtAdopt) String() string {
 func (*LibvirtAdopt) ProtoMessage() {}
 
 func (x *LibvirtAdopt) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[111]
+	mi := &file_forestall_v1_types_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11342,7 +11427,7 @@ func (x *LibvirtAdopt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LibvirtAdopt.ProtoReflect.Descriptor instead.
 func (*LibvirtAdopt) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{111}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *LibvirtAdopt) GetNode() string {
@@ -11377,7 +11462,7 @@ type VMSize struct {
 
 func (x *VMSize) Reset() {
 	*x = VMSize{}
-	mi := &file_forestall_v1_types_proto_msgTypes[112]
+	mi := &file_forestall_v1_types_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11389,7 +11474,7 @@ func (x *VMSize) String() string {
 func (*VMSize) ProtoMessage() {}
 
 func (x *VMSize) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[112]
+	mi := &file_forestall_v1_types_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11402,7 +11487,7 @@ func (x *VMSize) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VMSize.ProtoReflect.Descriptor instead.
 func (*VMSize) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{112}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *VMSize) GetCpus() int32 {
@@ -11438,7 +11523,7 @@ type MigrationSpec struct {
 
 func (x *MigrationSpec) Reset() {
 	*x = MigrationSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[113]
+	mi := &file_forestall_v1_types_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11450,7 +11535,7 @@ func (x *MigrationSpec) String() string {
 func (*MigrationSpec) ProtoMessage() {}
 
 func (x *MigrationSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[113]
+	mi := &file_forestall_v1_types_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11463,7 +11548,7 @@ func (x *MigrationSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MigrationSpec.ProtoReflect.Descriptor instead.
 func (*MigrationSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{113}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *MigrationSpec) GetUri() string {
@@ -11549,7 +11634,7 @@ type VMInfo struct {
 
 func (x *VMInfo) Reset() {
 	*x = VMInfo{}
-	mi := &file_forestall_v1_types_proto_msgTypes[114]
+	mi := &file_forestall_v1_types_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11561,7 +11646,7 @@ func (x *VMInfo) String() string {
 func (*VMInfo) ProtoMessage() {}
 
 func (x *VMInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[114]
+	mi := &file_forestall_v1_types_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11574,7 +11659,7 @@ func (x *VMInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VMInfo.ProtoReflect.Descriptor instead.
 func (*VMInfo) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{114}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *VMInfo) GetDomain() string {
@@ -11621,7 +11706,7 @@ type VMTask struct {
 
 func (x *VMTask) Reset() {
 	*x = VMTask{}
-	mi := &file_forestall_v1_types_proto_msgTypes[115]
+	mi := &file_forestall_v1_types_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11633,7 +11718,7 @@ func (x *VMTask) String() string {
 func (*VMTask) ProtoMessage() {}
 
 func (x *VMTask) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[115]
+	mi := &file_forestall_v1_types_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11646,7 +11731,7 @@ func (x *VMTask) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VMTask.ProtoReflect.Descriptor instead.
 func (*VMTask) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{115}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *VMTask) GetDefinition() string {
@@ -11711,7 +11796,7 @@ type RemedySpec struct {
 
 func (x *RemedySpec) Reset() {
 	*x = RemedySpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[116]
+	mi := &file_forestall_v1_types_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11723,7 +11808,7 @@ func (x *RemedySpec) String() string {
 func (*RemedySpec) ProtoMessage() {}
 
 func (x *RemedySpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[116]
+	mi := &file_forestall_v1_types_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11736,7 +11821,7 @@ func (x *RemedySpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemedySpec.ProtoReflect.Descriptor instead.
 func (*RemedySpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{116}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *RemedySpec) GetSignal() string {
@@ -11784,7 +11869,7 @@ type RemedyAttempt struct {
 
 func (x *RemedyAttempt) Reset() {
 	*x = RemedyAttempt{}
-	mi := &file_forestall_v1_types_proto_msgTypes[117]
+	mi := &file_forestall_v1_types_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11796,7 +11881,7 @@ func (x *RemedyAttempt) String() string {
 func (*RemedyAttempt) ProtoMessage() {}
 
 func (x *RemedyAttempt) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[117]
+	mi := &file_forestall_v1_types_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11809,7 +11894,7 @@ func (x *RemedyAttempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemedyAttempt.ProtoReflect.Descriptor instead.
 func (*RemedyAttempt) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{117}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *RemedyAttempt) GetSignal() string {
@@ -11880,7 +11965,7 @@ type PgBackRestSpec struct {
 
 func (x *PgBackRestSpec) Reset() {
 	*x = PgBackRestSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[118]
+	mi := &file_forestall_v1_types_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11892,7 +11977,7 @@ func (x *PgBackRestSpec) String() string {
 func (*PgBackRestSpec) ProtoMessage() {}
 
 func (x *PgBackRestSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[118]
+	mi := &file_forestall_v1_types_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11905,7 +11990,7 @@ func (x *PgBackRestSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PgBackRestSpec.ProtoReflect.Descriptor instead.
 func (*PgBackRestSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{118}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *PgBackRestSpec) GetStanza() string {
@@ -11940,7 +12025,7 @@ type RestoreSpec struct {
 
 func (x *RestoreSpec) Reset() {
 	*x = RestoreSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[119]
+	mi := &file_forestall_v1_types_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11952,7 +12037,7 @@ func (x *RestoreSpec) String() string {
 func (*RestoreSpec) ProtoMessage() {}
 
 func (x *RestoreSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[119]
+	mi := &file_forestall_v1_types_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11965,7 +12050,7 @@ func (x *RestoreSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreSpec.ProtoReflect.Descriptor instead.
 func (*RestoreSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{119}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *RestoreSpec) GetFrom() *PgBackRestSpec {
@@ -11996,7 +12081,7 @@ type RestoreTarget struct {
 
 func (x *RestoreTarget) Reset() {
 	*x = RestoreTarget{}
-	mi := &file_forestall_v1_types_proto_msgTypes[120]
+	mi := &file_forestall_v1_types_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12008,7 +12093,7 @@ func (x *RestoreTarget) String() string {
 func (*RestoreTarget) ProtoMessage() {}
 
 func (x *RestoreTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[120]
+	mi := &file_forestall_v1_types_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12021,7 +12106,7 @@ func (x *RestoreTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreTarget.ProtoReflect.Descriptor instead.
 func (*RestoreTarget) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{120}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *RestoreTarget) GetTime() string {
@@ -12644,7 +12729,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x06policy\x18\x02 \x01(\tR\x06policy\x12\x1c\n" +
 	"\tconfirmed\x18\x03 \x01(\x04R\tconfirmed\x12\x1b\n" +
 	"\tsite_only\x18\x04 \x01(\bR\bsiteOnly\x12!\n" +
-	"\fsuspended_at\x18\x05 \x01(\x04R\vsuspendedAt\"\xcb\t\n" +
+	"\fsuspended_at\x18\x05 \x01(\x04R\vsuspendedAt\"\x81\n" +
+	"\n" +
 	"\bResource\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\tR\x05group\x12\x12\n" +
@@ -12684,7 +12770,14 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\bdiverged\x18\xe8\x02 \x01(\bR\bdiverged\x12\x19\n" +
 	"\astopped\x18\x86\x03 \x01(\bR\astopped\x12\x1b\n" +
 	"\brevision\x18\x9a\x03 \x01(\x05R\brevision\x12\x13\n" +
-	"\x04code\x18\xa4\x03 \x01(\tR\x04code\"\xf3\x03\n" +
+	"\x04code\x18\xa4\x03 \x01(\tR\x04code\x124\n" +
+	"\x06repair\x18\xc2\x03 \x01(\v2\x1b.forestall.v1.RepairFailureR\x06repair\"\x9b\x01\n" +
+	"\rRepairFailure\x12\x14\n" +
+	"\x05cause\x18\x01 \x01(\tR\x05cause\x12\x14\n" +
+	"\x05error\x18\x02 \x01(\tR\x05error\x12\x16\n" +
+	"\x06remedy\x18\x03 \x01(\tR\x06remedy\x12\x1a\n" +
+	"\bfailures\x18\x04 \x01(\x05R\bfailures\x12*\n" +
+	"\x02at\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\"\xf3\x03\n" +
 	"\bEvidence\x12\x1a\n" +
 	"\bresource\x18\x01 \x01(\tR\bresource\x12\x16\n" +
 	"\x06signal\x18\x02 \x01(\tR\x06signal\x12\x18\n" +
@@ -13320,7 +13413,7 @@ func file_forestall_v1_types_proto_rawDescGZIP() []byte {
 	return file_forestall_v1_types_proto_rawDescData
 }
 
-var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 134)
+var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 135)
 var file_forestall_v1_types_proto_goTypes = []any{
 	(*Environment)(nil),           // 0: forestall.v1.Environment
 	(*HostProvider)(nil),          // 1: forestall.v1.HostProvider
@@ -13376,104 +13469,105 @@ var file_forestall_v1_types_proto_goTypes = []any{
 	(*SyncState)(nil),             // 51: forestall.v1.SyncState
 	(*ControlLoss)(nil),           // 52: forestall.v1.ControlLoss
 	(*Resource)(nil),              // 53: forestall.v1.Resource
-	(*Evidence)(nil),              // 54: forestall.v1.Evidence
-	(*Forecast)(nil),              // 55: forestall.v1.Forecast
-	(*FailureScore)(nil),          // 56: forestall.v1.FailureScore
-	(*NodeRisk)(nil),              // 57: forestall.v1.NodeRisk
-	(*WatchedSeries)(nil),         // 58: forestall.v1.WatchedSeries
-	(*HostReport)(nil),            // 59: forestall.v1.HostReport
-	(*WatchdogCheck)(nil),         // 60: forestall.v1.WatchdogCheck
-	(*ShadowScore)(nil),           // 61: forestall.v1.ShadowScore
-	(*Contribution)(nil),          // 62: forestall.v1.Contribution
-	(*Observed)(nil),              // 63: forestall.v1.Observed
-	(*BrokenGlass)(nil),           // 64: forestall.v1.BrokenGlass
-	(*DataState)(nil),             // 65: forestall.v1.DataState
-	(*Synchrony)(nil),             // 66: forestall.v1.Synchrony
-	(*Position)(nil),              // 67: forestall.v1.Position
-	(*Operation)(nil),             // 68: forestall.v1.Operation
-	(*RolloutProgress)(nil),       // 69: forestall.v1.RolloutProgress
-	(*Version)(nil),               // 70: forestall.v1.Version
-	(*Revisions)(nil),             // 71: forestall.v1.Revisions
-	(*Revision)(nil),              // 72: forestall.v1.Revision
-	(*ManualFailover)(nil),        // 73: forestall.v1.ManualFailover
-	(*RolloutSpec)(nil),           // 74: forestall.v1.RolloutSpec
-	(*StepRecord)(nil),            // 75: forestall.v1.StepRecord
-	(*Outcome)(nil),               // 76: forestall.v1.Outcome
-	(*Decision)(nil),              // 77: forestall.v1.Decision
-	(*Guard)(nil),                 // 78: forestall.v1.Guard
-	(*Hold)(nil),                  // 79: forestall.v1.Hold
-	(*Storm)(nil),                 // 80: forestall.v1.Storm
-	(*Model)(nil),                 // 81: forestall.v1.Model
-	(*Promotion)(nil),             // 82: forestall.v1.Promotion
-	(*Tally)(nil),                 // 83: forestall.v1.Tally
-	(*Alarm)(nil),                 // 84: forestall.v1.Alarm
-	(*Alert)(nil),                 // 85: forestall.v1.Alert
-	(*Route)(nil),                 // 86: forestall.v1.Route
-	(*Endpoint)(nil),              // 87: forestall.v1.Endpoint
-	(*RouterStatus)(nil),          // 88: forestall.v1.RouterStatus
-	(*ReadStatus)(nil),            // 89: forestall.v1.ReadStatus
-	(*RouteFault)(nil),            // 90: forestall.v1.RouteFault
-	(*EndpointStatus)(nil),        // 91: forestall.v1.EndpointStatus
-	(*Copies)(nil),                // 92: forestall.v1.Copies
-	(*NeedlessMoves)(nil),         // 93: forestall.v1.NeedlessMoves
-	(*ThresholdMoves)(nil),        // 94: forestall.v1.ThresholdMoves
-	(*NearWork)(nil),              // 95: forestall.v1.NearWork
-	(*LostWeight)(nil),            // 96: forestall.v1.LostWeight
-	(*Event)(nil),                 // 97: forestall.v1.Event
-	(*Server)(nil),                // 98: forestall.v1.Server
-	(*JoinToken)(nil),             // 99: forestall.v1.JoinToken
-	(*Grant)(nil),                 // 100: forestall.v1.Grant
-	(*Protection)(nil),            // 101: forestall.v1.Protection
-	(*ProtectionLevel)(nil),       // 102: forestall.v1.ProtectionLevel
-	(*Replication)(nil),           // 103: forestall.v1.Replication
-	(*BackupState)(nil),           // 104: forestall.v1.BackupState
-	(*ConfigState)(nil),           // 105: forestall.v1.ConfigState
-	(*PendingChange)(nil),         // 106: forestall.v1.PendingChange
-	(*SpecChange)(nil),            // 107: forestall.v1.SpecChange
-	(*AccessScope)(nil),           // 108: forestall.v1.AccessScope
-	(*RoleBinding)(nil),           // 109: forestall.v1.RoleBinding
-	(*LibvirtSpec)(nil),           // 110: forestall.v1.LibvirtSpec
-	(*LibvirtAdopt)(nil),          // 111: forestall.v1.LibvirtAdopt
-	(*VMSize)(nil),                // 112: forestall.v1.VMSize
-	(*MigrationSpec)(nil),         // 113: forestall.v1.MigrationSpec
-	(*VMInfo)(nil),                // 114: forestall.v1.VMInfo
-	(*VMTask)(nil),                // 115: forestall.v1.VMTask
-	(*RemedySpec)(nil),            // 116: forestall.v1.RemedySpec
-	(*RemedyAttempt)(nil),         // 117: forestall.v1.RemedyAttempt
-	(*PgBackRestSpec)(nil),        // 118: forestall.v1.PgBackRestSpec
-	(*RestoreSpec)(nil),           // 119: forestall.v1.RestoreSpec
-	(*RestoreTarget)(nil),         // 120: forestall.v1.RestoreTarget
-	nil,                           // 121: forestall.v1.Node.LabelsEntry
-	nil,                           // 122: forestall.v1.MonitoringSignal.AttributesEntry
-	nil,                           // 123: forestall.v1.MonitoringAlert.LabelsEntry
-	nil,                           // 124: forestall.v1.ProcessSpec.EnvEntry
-	nil,                           // 125: forestall.v1.PostgresSpec.SettingsEntry
-	nil,                           // 126: forestall.v1.MySQLSpec.SettingsEntry
-	nil,                           // 127: forestall.v1.RedisSpec.SettingsEntry
-	nil,                           // 128: forestall.v1.ProbeSpec.OptionsEntry
-	nil,                           // 129: forestall.v1.HostSelector.LabelsEntry
-	nil,                           // 130: forestall.v1.Policy.AutonomyForEntry
-	nil,                           // 131: forestall.v1.DataState.FlushedEntry
-	nil,                           // 132: forestall.v1.Operation.WeightsEntry
-	nil,                           // 133: forestall.v1.LibvirtSpec.SizesEntry
-	(*durationpb.Duration)(nil),   // 134: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 135: google.protobuf.Timestamp
-	(*structpb.Struct)(nil),       // 136: google.protobuf.Struct
+	(*RepairFailure)(nil),         // 54: forestall.v1.RepairFailure
+	(*Evidence)(nil),              // 55: forestall.v1.Evidence
+	(*Forecast)(nil),              // 56: forestall.v1.Forecast
+	(*FailureScore)(nil),          // 57: forestall.v1.FailureScore
+	(*NodeRisk)(nil),              // 58: forestall.v1.NodeRisk
+	(*WatchedSeries)(nil),         // 59: forestall.v1.WatchedSeries
+	(*HostReport)(nil),            // 60: forestall.v1.HostReport
+	(*WatchdogCheck)(nil),         // 61: forestall.v1.WatchdogCheck
+	(*ShadowScore)(nil),           // 62: forestall.v1.ShadowScore
+	(*Contribution)(nil),          // 63: forestall.v1.Contribution
+	(*Observed)(nil),              // 64: forestall.v1.Observed
+	(*BrokenGlass)(nil),           // 65: forestall.v1.BrokenGlass
+	(*DataState)(nil),             // 66: forestall.v1.DataState
+	(*Synchrony)(nil),             // 67: forestall.v1.Synchrony
+	(*Position)(nil),              // 68: forestall.v1.Position
+	(*Operation)(nil),             // 69: forestall.v1.Operation
+	(*RolloutProgress)(nil),       // 70: forestall.v1.RolloutProgress
+	(*Version)(nil),               // 71: forestall.v1.Version
+	(*Revisions)(nil),             // 72: forestall.v1.Revisions
+	(*Revision)(nil),              // 73: forestall.v1.Revision
+	(*ManualFailover)(nil),        // 74: forestall.v1.ManualFailover
+	(*RolloutSpec)(nil),           // 75: forestall.v1.RolloutSpec
+	(*StepRecord)(nil),            // 76: forestall.v1.StepRecord
+	(*Outcome)(nil),               // 77: forestall.v1.Outcome
+	(*Decision)(nil),              // 78: forestall.v1.Decision
+	(*Guard)(nil),                 // 79: forestall.v1.Guard
+	(*Hold)(nil),                  // 80: forestall.v1.Hold
+	(*Storm)(nil),                 // 81: forestall.v1.Storm
+	(*Model)(nil),                 // 82: forestall.v1.Model
+	(*Promotion)(nil),             // 83: forestall.v1.Promotion
+	(*Tally)(nil),                 // 84: forestall.v1.Tally
+	(*Alarm)(nil),                 // 85: forestall.v1.Alarm
+	(*Alert)(nil),                 // 86: forestall.v1.Alert
+	(*Route)(nil),                 // 87: forestall.v1.Route
+	(*Endpoint)(nil),              // 88: forestall.v1.Endpoint
+	(*RouterStatus)(nil),          // 89: forestall.v1.RouterStatus
+	(*ReadStatus)(nil),            // 90: forestall.v1.ReadStatus
+	(*RouteFault)(nil),            // 91: forestall.v1.RouteFault
+	(*EndpointStatus)(nil),        // 92: forestall.v1.EndpointStatus
+	(*Copies)(nil),                // 93: forestall.v1.Copies
+	(*NeedlessMoves)(nil),         // 94: forestall.v1.NeedlessMoves
+	(*ThresholdMoves)(nil),        // 95: forestall.v1.ThresholdMoves
+	(*NearWork)(nil),              // 96: forestall.v1.NearWork
+	(*LostWeight)(nil),            // 97: forestall.v1.LostWeight
+	(*Event)(nil),                 // 98: forestall.v1.Event
+	(*Server)(nil),                // 99: forestall.v1.Server
+	(*JoinToken)(nil),             // 100: forestall.v1.JoinToken
+	(*Grant)(nil),                 // 101: forestall.v1.Grant
+	(*Protection)(nil),            // 102: forestall.v1.Protection
+	(*ProtectionLevel)(nil),       // 103: forestall.v1.ProtectionLevel
+	(*Replication)(nil),           // 104: forestall.v1.Replication
+	(*BackupState)(nil),           // 105: forestall.v1.BackupState
+	(*ConfigState)(nil),           // 106: forestall.v1.ConfigState
+	(*PendingChange)(nil),         // 107: forestall.v1.PendingChange
+	(*SpecChange)(nil),            // 108: forestall.v1.SpecChange
+	(*AccessScope)(nil),           // 109: forestall.v1.AccessScope
+	(*RoleBinding)(nil),           // 110: forestall.v1.RoleBinding
+	(*LibvirtSpec)(nil),           // 111: forestall.v1.LibvirtSpec
+	(*LibvirtAdopt)(nil),          // 112: forestall.v1.LibvirtAdopt
+	(*VMSize)(nil),                // 113: forestall.v1.VMSize
+	(*MigrationSpec)(nil),         // 114: forestall.v1.MigrationSpec
+	(*VMInfo)(nil),                // 115: forestall.v1.VMInfo
+	(*VMTask)(nil),                // 116: forestall.v1.VMTask
+	(*RemedySpec)(nil),            // 117: forestall.v1.RemedySpec
+	(*RemedyAttempt)(nil),         // 118: forestall.v1.RemedyAttempt
+	(*PgBackRestSpec)(nil),        // 119: forestall.v1.PgBackRestSpec
+	(*RestoreSpec)(nil),           // 120: forestall.v1.RestoreSpec
+	(*RestoreTarget)(nil),         // 121: forestall.v1.RestoreTarget
+	nil,                           // 122: forestall.v1.Node.LabelsEntry
+	nil,                           // 123: forestall.v1.MonitoringSignal.AttributesEntry
+	nil,                           // 124: forestall.v1.MonitoringAlert.LabelsEntry
+	nil,                           // 125: forestall.v1.ProcessSpec.EnvEntry
+	nil,                           // 126: forestall.v1.PostgresSpec.SettingsEntry
+	nil,                           // 127: forestall.v1.MySQLSpec.SettingsEntry
+	nil,                           // 128: forestall.v1.RedisSpec.SettingsEntry
+	nil,                           // 129: forestall.v1.ProbeSpec.OptionsEntry
+	nil,                           // 130: forestall.v1.HostSelector.LabelsEntry
+	nil,                           // 131: forestall.v1.Policy.AutonomyForEntry
+	nil,                           // 132: forestall.v1.DataState.FlushedEntry
+	nil,                           // 133: forestall.v1.Operation.WeightsEntry
+	nil,                           // 134: forestall.v1.LibvirtSpec.SizesEntry
+	(*durationpb.Duration)(nil),   // 135: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 136: google.protobuf.Timestamp
+	(*structpb.Struct)(nil),       // 137: google.protobuf.Struct
 }
 var file_forestall_v1_types_proto_depIdxs = []int32{
 	1,   // 0: forestall.v1.Environment.provider:type_name -> forestall.v1.HostProvider
 	2,   // 1: forestall.v1.HostProvider.sizes:type_name -> forestall.v1.HostSize
-	134, // 2: forestall.v1.HostProvider.join_timeout:type_name -> google.protobuf.Duration
-	134, // 3: forestall.v1.HostProvider.idle_timeout:type_name -> google.protobuf.Duration
+	135, // 2: forestall.v1.HostProvider.join_timeout:type_name -> google.protobuf.Duration
+	135, // 3: forestall.v1.HostProvider.idle_timeout:type_name -> google.protobuf.Duration
 	3,   // 4: forestall.v1.HostProvider.libvirt:type_name -> forestall.v1.LibvirtProvider
 	4,   // 5: forestall.v1.HostProvider.ec2:type_name -> forestall.v1.EC2Provider
-	135, // 6: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
-	135, // 7: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
-	90,  // 8: forestall.v1.Node.route_faults:type_name -> forestall.v1.RouteFault
-	57,  // 9: forestall.v1.Node.risk:type_name -> forestall.v1.NodeRisk
-	121, // 10: forestall.v1.Node.labels:type_name -> forestall.v1.Node.LabelsEntry
+	136, // 6: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
+	136, // 7: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
+	91,  // 8: forestall.v1.Node.route_faults:type_name -> forestall.v1.RouteFault
+	58,  // 9: forestall.v1.Node.risk:type_name -> forestall.v1.NodeRisk
+	122, // 10: forestall.v1.Node.labels:type_name -> forestall.v1.Node.LabelsEntry
 	6,   // 11: forestall.v1.Node.usage:type_name -> forestall.v1.NodeUsage
-	134, // 12: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
+	135, // 12: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
 	12,  // 13: forestall.v1.GroupSpec.process:type_name -> forestall.v1.ProcessSpec
 	27,  // 14: forestall.v1.GroupSpec.metrics:type_name -> forestall.v1.MetricsSpec
 	8,   // 15: forestall.v1.GroupSpec.monitoring:type_name -> forestall.v1.MonitoringSpec
@@ -13486,240 +13580,242 @@ var file_forestall_v1_types_proto_depIdxs = []int32{
 	15,  // 22: forestall.v1.GroupSpec.mysql:type_name -> forestall.v1.MySQLSpec
 	19,  // 23: forestall.v1.GroupSpec.external:type_name -> forestall.v1.ExternalSpec
 	22,  // 24: forestall.v1.GroupSpec.systemd:type_name -> forestall.v1.SystemdSpec
-	110, // 25: forestall.v1.GroupSpec.libvirt:type_name -> forestall.v1.LibvirtSpec
-	116, // 26: forestall.v1.GroupSpec.remedies:type_name -> forestall.v1.RemedySpec
+	111, // 25: forestall.v1.GroupSpec.libvirt:type_name -> forestall.v1.LibvirtSpec
+	117, // 26: forestall.v1.GroupSpec.remedies:type_name -> forestall.v1.RemedySpec
 	34,  // 27: forestall.v1.GroupSpec.hosts:type_name -> forestall.v1.HostSelector
 	32,  // 28: forestall.v1.GroupSpec.role_checks:type_name -> forestall.v1.RoleChecksSpec
-	134, // 29: forestall.v1.GroupSpec.start_timeout:type_name -> google.protobuf.Duration
+	135, // 29: forestall.v1.GroupSpec.start_timeout:type_name -> google.protobuf.Duration
 	9,   // 30: forestall.v1.MonitoringSpec.signals:type_name -> forestall.v1.MonitoringSignal
 	10,  // 31: forestall.v1.MonitoringSpec.alerts:type_name -> forestall.v1.MonitoringAlert
-	122, // 32: forestall.v1.MonitoringSignal.attributes:type_name -> forestall.v1.MonitoringSignal.AttributesEntry
-	134, // 33: forestall.v1.MonitoringSignal.interval:type_name -> google.protobuf.Duration
-	134, // 34: forestall.v1.MonitoringSignal.max_age:type_name -> google.protobuf.Duration
-	123, // 35: forestall.v1.MonitoringAlert.labels:type_name -> forestall.v1.MonitoringAlert.LabelsEntry
-	134, // 36: forestall.v1.MonitoringAlert.max_age:type_name -> google.protobuf.Duration
-	124, // 37: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
+	123, // 32: forestall.v1.MonitoringSignal.attributes:type_name -> forestall.v1.MonitoringSignal.AttributesEntry
+	135, // 33: forestall.v1.MonitoringSignal.interval:type_name -> google.protobuf.Duration
+	135, // 34: forestall.v1.MonitoringSignal.max_age:type_name -> google.protobuf.Duration
+	124, // 35: forestall.v1.MonitoringAlert.labels:type_name -> forestall.v1.MonitoringAlert.LabelsEntry
+	135, // 36: forestall.v1.MonitoringAlert.max_age:type_name -> google.protobuf.Duration
+	125, // 37: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
 	25,  // 38: forestall.v1.ProcessSpec.limits:type_name -> forestall.v1.Limits
-	134, // 39: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
+	135, // 39: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
 	26,  // 40: forestall.v1.ProcessSpec.ready:type_name -> forestall.v1.HTTPCheck
 	26,  // 41: forestall.v1.ProcessSpec.drain:type_name -> forestall.v1.HTTPCheck
 	26,  // 42: forestall.v1.ProcessSpec.serve:type_name -> forestall.v1.HTTPCheck
-	125, // 43: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
-	134, // 44: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
-	134, // 45: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
+	126, // 43: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
+	135, // 44: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
+	135, // 45: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
 	14,  // 46: forestall.v1.PostgresSpec.adopt:type_name -> forestall.v1.AdoptSpec
 	14,  // 47: forestall.v1.PostgresSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
-	118, // 48: forestall.v1.PostgresSpec.pgbackrest:type_name -> forestall.v1.PgBackRestSpec
-	119, // 49: forestall.v1.PostgresSpec.restore:type_name -> forestall.v1.RestoreSpec
-	126, // 50: forestall.v1.MySQLSpec.settings:type_name -> forestall.v1.MySQLSpec.SettingsEntry
-	134, // 51: forestall.v1.MySQLSpec.drain_for:type_name -> google.protobuf.Duration
-	134, // 52: forestall.v1.MySQLSpec.stop_grace:type_name -> google.protobuf.Duration
+	119, // 48: forestall.v1.PostgresSpec.pgbackrest:type_name -> forestall.v1.PgBackRestSpec
+	120, // 49: forestall.v1.PostgresSpec.restore:type_name -> forestall.v1.RestoreSpec
+	127, // 50: forestall.v1.MySQLSpec.settings:type_name -> forestall.v1.MySQLSpec.SettingsEntry
+	135, // 51: forestall.v1.MySQLSpec.drain_for:type_name -> google.protobuf.Duration
+	135, // 52: forestall.v1.MySQLSpec.stop_grace:type_name -> google.protobuf.Duration
 	14,  // 53: forestall.v1.MySQLSpec.adopt:type_name -> forestall.v1.AdoptSpec
 	14,  // 54: forestall.v1.MySQLSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
-	127, // 55: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
-	134, // 56: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
+	128, // 55: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
+	135, // 56: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
 	24,  // 57: forestall.v1.RedisSpec.users:type_name -> forestall.v1.RedisUser
 	17,  // 58: forestall.v1.RedisSpec.tls:type_name -> forestall.v1.RedisTLS
 	18,  // 59: forestall.v1.RedisSpec.adopt:type_name -> forestall.v1.RedisAdoptSpec
 	18,  // 60: forestall.v1.RedisSpec.adopt_replicas:type_name -> forestall.v1.RedisAdoptSpec
 	20,  // 61: forestall.v1.ExternalSpec.endpoints:type_name -> forestall.v1.ExternalEndpoint
 	21,  // 62: forestall.v1.ExternalSpec.snmp:type_name -> forestall.v1.SNMPSpec
-	134, // 63: forestall.v1.SNMPSpec.interval:type_name -> google.protobuf.Duration
+	135, // 63: forestall.v1.SNMPSpec.interval:type_name -> google.protobuf.Duration
 	23,  // 64: forestall.v1.SystemdSpec.units:type_name -> forestall.v1.SystemdUnit
-	134, // 65: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
+	135, // 65: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
 	28,  // 66: forestall.v1.MetricsSpec.limits:type_name -> forestall.v1.MetricLimit
 	26,  // 67: forestall.v1.ProbeSpec.http:type_name -> forestall.v1.HTTPCheck
-	134, // 68: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
-	134, // 69: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
-	128, // 70: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
-	134, // 71: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
-	134, // 72: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
-	134, // 73: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
+	135, // 68: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
+	135, // 69: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
+	129, // 70: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
+	135, // 71: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
+	135, // 72: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
+	135, // 73: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
 	31,  // 74: forestall.v1.ListenSpec.read_only:type_name -> forestall.v1.ReadOnlySpec
-	134, // 75: forestall.v1.ReadOnlySpec.max_lag:type_name -> google.protobuf.Duration
+	135, // 75: forestall.v1.ReadOnlySpec.max_lag:type_name -> google.protobuf.Duration
 	36,  // 76: forestall.v1.StandbyRule.when:type_name -> forestall.v1.StandbyWhen
 	37,  // 77: forestall.v1.StandbyRule.minimum:type_name -> forestall.v1.StandbyMinimum
 	34,  // 78: forestall.v1.StandbyRule.hosts:type_name -> forestall.v1.HostSelector
-	134, // 79: forestall.v1.StandbyRule.delay:type_name -> google.protobuf.Duration
-	129, // 80: forestall.v1.HostSelector.labels:type_name -> forestall.v1.HostSelector.LabelsEntry
-	134, // 81: forestall.v1.StandbyOptions.delay:type_name -> google.protobuf.Duration
-	130, // 82: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
-	134, // 83: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
+	135, // 79: forestall.v1.StandbyRule.delay:type_name -> google.protobuf.Duration
+	130, // 80: forestall.v1.HostSelector.labels:type_name -> forestall.v1.HostSelector.LabelsEntry
+	135, // 81: forestall.v1.StandbyOptions.delay:type_name -> google.protobuf.Duration
+	131, // 82: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
+	135, // 83: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
 	39,  // 84: forestall.v1.Policy.suspicion:type_name -> forestall.v1.Suspicion
-	134, // 85: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
-	134, // 86: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
+	135, // 85: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
+	135, // 86: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
 	40,  // 87: forestall.v1.Policy.on_failure:type_name -> forestall.v1.OnFailure
 	41,  // 88: forestall.v1.Policy.canary:type_name -> forestall.v1.Canary
 	42,  // 89: forestall.v1.Policy.ramp:type_name -> forestall.v1.Ramp
-	134, // 90: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
-	134, // 91: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
+	135, // 90: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
+	135, // 91: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
 	43,  // 92: forestall.v1.Policy.failback:type_name -> forestall.v1.FailbackPolicy
-	134, // 93: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
+	135, // 93: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
 	44,  // 94: forestall.v1.Policy.benefit:type_name -> forestall.v1.Benefit
 	45,  // 95: forestall.v1.Policy.windows:type_name -> forestall.v1.Window
 	45,  // 96: forestall.v1.Policy.maintenance:type_name -> forestall.v1.Window
-	134, // 97: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
-	134, // 98: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
-	134, // 99: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
-	134, // 100: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
-	134, // 101: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
+	135, // 97: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
+	135, // 98: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
+	135, // 99: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
+	135, // 100: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
+	135, // 101: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
 	7,   // 102: forestall.v1.Group.spec:type_name -> forestall.v1.GroupSpec
-	135, // 103: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
-	135, // 104: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
-	135, // 105: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
-	86,  // 106: forestall.v1.Group.route:type_name -> forestall.v1.Route
-	135, // 107: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
+	136, // 103: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
+	136, // 104: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
+	136, // 105: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
+	87,  // 106: forestall.v1.Group.route:type_name -> forestall.v1.Route
+	136, // 107: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
 	53,  // 108: forestall.v1.Group.resources:type_name -> forestall.v1.Resource
-	56,  // 109: forestall.v1.Group.scores:type_name -> forestall.v1.FailureScore
-	90,  // 110: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
+	57,  // 109: forestall.v1.Group.scores:type_name -> forestall.v1.FailureScore
+	91,  // 110: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
 	51,  // 111: forestall.v1.Group.sync:type_name -> forestall.v1.SyncState
 	52,  // 112: forestall.v1.Group.control_loss:type_name -> forestall.v1.ControlLoss
 	11,  // 113: forestall.v1.Group.unit_move:type_name -> forestall.v1.UnitMove
-	96,  // 114: forestall.v1.Group.lost_weights:type_name -> forestall.v1.LostWeight
-	95,  // 115: forestall.v1.Group.near:type_name -> forestall.v1.NearWork
+	97,  // 114: forestall.v1.Group.lost_weights:type_name -> forestall.v1.LostWeight
+	96,  // 115: forestall.v1.Group.near:type_name -> forestall.v1.NearWork
 	49,  // 116: forestall.v1.Group.recovery:type_name -> forestall.v1.Recovery
-	101, // 117: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
-	117, // 118: forestall.v1.Group.remedies:type_name -> forestall.v1.RemedyAttempt
+	102, // 117: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
+	118, // 118: forestall.v1.Group.remedies:type_name -> forestall.v1.RemedyAttempt
 	48,  // 119: forestall.v1.Group.reads:type_name -> forestall.v1.ReadEndpoint
-	71,  // 120: forestall.v1.Group.revisions:type_name -> forestall.v1.Revisions
+	72,  // 120: forestall.v1.Group.revisions:type_name -> forestall.v1.Revisions
 	47,  // 121: forestall.v1.Group.timing:type_name -> forestall.v1.Timing
-	134, // 122: forestall.v1.Group.tolerance:type_name -> google.protobuf.Duration
-	134, // 123: forestall.v1.Group.lease:type_name -> google.protobuf.Duration
-	134, // 124: forestall.v1.Timing.lease:type_name -> google.protobuf.Duration
-	134, // 125: forestall.v1.Timing.outstanding:type_name -> google.protobuf.Duration
-	135, // 126: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
+	135, // 122: forestall.v1.Group.tolerance:type_name -> google.protobuf.Duration
+	135, // 123: forestall.v1.Group.lease:type_name -> google.protobuf.Duration
+	135, // 124: forestall.v1.Timing.lease:type_name -> google.protobuf.Duration
+	135, // 125: forestall.v1.Timing.outstanding:type_name -> google.protobuf.Duration
+	136, // 126: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
 	50,  // 127: forestall.v1.Recovery.found:type_name -> forestall.v1.Found
 	53,  // 128: forestall.v1.Found.resource:type_name -> forestall.v1.Resource
-	66,  // 129: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
-	66,  // 130: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
-	135, // 131: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
-	135, // 132: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
-	135, // 133: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
-	135, // 134: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
-	135, // 135: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
-	135, // 136: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
-	103, // 137: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
-	104, // 138: forestall.v1.Resource.backup:type_name -> forestall.v1.BackupState
-	105, // 139: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
-	114, // 140: forestall.v1.Resource.vm:type_name -> forestall.v1.VMInfo
+	67,  // 129: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
+	67,  // 130: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
+	136, // 131: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
+	136, // 132: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
+	136, // 133: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
+	136, // 134: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
+	136, // 135: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
+	136, // 136: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
+	104, // 137: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
+	105, // 138: forestall.v1.Resource.backup:type_name -> forestall.v1.BackupState
+	106, // 139: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
+	115, // 140: forestall.v1.Resource.vm:type_name -> forestall.v1.VMInfo
 	35,  // 141: forestall.v1.Resource.standby:type_name -> forestall.v1.StandbyOptions
-	55,  // 142: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
-	135, // 143: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
-	134, // 144: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
-	134, // 145: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
-	134, // 146: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
-	134, // 147: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
-	134, // 148: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
-	134, // 149: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
-	135, // 150: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
-	62,  // 151: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
-	55,  // 152: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
-	134, // 153: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
-	61,  // 154: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
-	62,  // 155: forestall.v1.NodeRisk.why:type_name -> forestall.v1.Contribution
-	57,  // 156: forestall.v1.HostReport.risk:type_name -> forestall.v1.NodeRisk
-	58,  // 157: forestall.v1.HostReport.watched:type_name -> forestall.v1.WatchedSeries
-	60,  // 158: forestall.v1.HostReport.watchdog:type_name -> forestall.v1.WatchdogCheck
-	135, // 159: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
-	65,  // 160: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
-	64,  // 161: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
-	105, // 162: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
-	114, // 163: forestall.v1.Observed.vm:type_name -> forestall.v1.VMInfo
-	104, // 164: forestall.v1.Observed.backup:type_name -> forestall.v1.BackupState
-	135, // 165: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
-	67,  // 166: forestall.v1.DataState.received:type_name -> forestall.v1.Position
-	67,  // 167: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
-	134, // 168: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
-	66,  // 169: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
-	131, // 170: forestall.v1.DataState.flushed:type_name -> forestall.v1.DataState.FlushedEntry
-	135, // 171: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
-	75,  // 172: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
-	86,  // 173: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
-	135, // 174: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
-	135, // 175: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
-	76,  // 176: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
-	132, // 177: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
-	67,  // 178: forestall.v1.Operation.final:type_name -> forestall.v1.Position
-	73,  // 179: forestall.v1.Operation.manual:type_name -> forestall.v1.ManualFailover
-	74,  // 180: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
-	134, // 181: forestall.v1.Operation.horizon:type_name -> google.protobuf.Duration
-	120, // 182: forestall.v1.Operation.target:type_name -> forestall.v1.RestoreTarget
-	69,  // 183: forestall.v1.Operation.progress:type_name -> forestall.v1.RolloutProgress
-	70,  // 184: forestall.v1.RolloutProgress.from:type_name -> forestall.v1.Version
-	70,  // 185: forestall.v1.RolloutProgress.to:type_name -> forestall.v1.Version
-	72,  // 186: forestall.v1.Revisions.earlier:type_name -> forestall.v1.Revision
-	7,   // 187: forestall.v1.Revision.spec:type_name -> forestall.v1.GroupSpec
-	134, // 188: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
-	134, // 189: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
-	45,  // 190: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
-	135, // 191: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
-	135, // 192: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
-	134, // 193: forestall.v1.StepRecord.paused:type_name -> google.protobuf.Duration
-	134, // 194: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
-	135, // 195: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
-	135, // 196: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
-	78,  // 197: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
-	136, // 198: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
-	76,  // 199: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
-	134, // 200: forestall.v1.Decision.horizon:type_name -> google.protobuf.Duration
-	135, // 201: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
-	135, // 202: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
-	135, // 203: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
-	135, // 204: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
-	135, // 205: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
-	82,  // 206: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
-	83,  // 207: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
-	83,  // 208: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
-	135, // 209: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
-	76,  // 210: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
-	134, // 211: forestall.v1.Alarm.horizon:type_name -> google.protobuf.Duration
-	135, // 212: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
-	135, // 213: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
-	30,  // 214: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
-	87,  // 215: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
-	135, // 216: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
-	91,  // 217: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
-	89,  // 218: forestall.v1.RouterStatus.reads:type_name -> forestall.v1.ReadStatus
-	92,  // 219: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
-	134, // 220: forestall.v1.EndpointStatus.longest_wait:type_name -> google.protobuf.Duration
-	134, // 221: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
-	94,  // 222: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
-	135, // 223: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
-	136, // 224: forestall.v1.Event.object:type_name -> google.protobuf.Struct
-	134, // 225: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
-	135, // 226: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	135, // 227: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	100, // 228: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
-	108, // 229: forestall.v1.JoinToken.scope:type_name -> forestall.v1.AccessScope
-	135, // 230: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
-	135, // 231: forestall.v1.Protection.checked_at:type_name -> google.protobuf.Timestamp
-	102, // 232: forestall.v1.Protection.environment:type_name -> forestall.v1.ProtectionLevel
-	135, // 233: forestall.v1.ProtectionLevel.checked_at:type_name -> google.protobuf.Timestamp
-	134, // 234: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
-	135, // 235: forestall.v1.BackupState.last_backup:type_name -> google.protobuf.Timestamp
-	135, // 236: forestall.v1.BackupState.due:type_name -> google.protobuf.Timestamp
-	135, // 237: forestall.v1.BackupState.last_archived:type_name -> google.protobuf.Timestamp
-	135, // 238: forestall.v1.BackupState.failing_since:type_name -> google.protobuf.Timestamp
-	106, // 239: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
-	109, // 240: forestall.v1.AccessScope.roles:type_name -> forestall.v1.RoleBinding
-	111, // 241: forestall.v1.LibvirtSpec.adopt:type_name -> forestall.v1.LibvirtAdopt
-	133, // 242: forestall.v1.LibvirtSpec.sizes:type_name -> forestall.v1.LibvirtSpec.SizesEntry
-	134, // 243: forestall.v1.LibvirtSpec.stop_grace:type_name -> google.protobuf.Duration
-	113, // 244: forestall.v1.LibvirtSpec.migration:type_name -> forestall.v1.MigrationSpec
-	134, // 245: forestall.v1.LibvirtSpec.reset_after:type_name -> google.protobuf.Duration
-	134, // 246: forestall.v1.MigrationSpec.timeout:type_name -> google.protobuf.Duration
-	134, // 247: forestall.v1.MigrationSpec.max_downtime:type_name -> google.protobuf.Duration
-	134, // 248: forestall.v1.RemedySpec.timeout:type_name -> google.protobuf.Duration
-	135, // 249: forestall.v1.RemedyAttempt.at:type_name -> google.protobuf.Timestamp
-	118, // 250: forestall.v1.RestoreSpec.from:type_name -> forestall.v1.PgBackRestSpec
-	120, // 251: forestall.v1.RestoreSpec.target:type_name -> forestall.v1.RestoreTarget
-	67,  // 252: forestall.v1.DataState.FlushedEntry.value:type_name -> forestall.v1.Position
-	112, // 253: forestall.v1.LibvirtSpec.SizesEntry.value:type_name -> forestall.v1.VMSize
-	254, // [254:254] is the sub-list for method output_type
-	254, // [254:254] is the sub-list for method input_type
-	254, // [254:254] is the sub-list for extension type_name
-	254, // [254:254] is the sub-list for extension extendee
-	0,   // [0:254] is the sub-list for field type_name
+	54,  // 142: forestall.v1.Resource.repair:type_name -> forestall.v1.RepairFailure
+	136, // 143: forestall.v1.RepairFailure.at:type_name -> google.protobuf.Timestamp
+	56,  // 144: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
+	136, // 145: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
+	135, // 146: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
+	135, // 147: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
+	135, // 148: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
+	135, // 149: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
+	135, // 150: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
+	135, // 151: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
+	136, // 152: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
+	63,  // 153: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
+	56,  // 154: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
+	135, // 155: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
+	62,  // 156: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
+	63,  // 157: forestall.v1.NodeRisk.why:type_name -> forestall.v1.Contribution
+	58,  // 158: forestall.v1.HostReport.risk:type_name -> forestall.v1.NodeRisk
+	59,  // 159: forestall.v1.HostReport.watched:type_name -> forestall.v1.WatchedSeries
+	61,  // 160: forestall.v1.HostReport.watchdog:type_name -> forestall.v1.WatchdogCheck
+	136, // 161: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
+	66,  // 162: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
+	65,  // 163: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
+	106, // 164: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
+	115, // 165: forestall.v1.Observed.vm:type_name -> forestall.v1.VMInfo
+	105, // 166: forestall.v1.Observed.backup:type_name -> forestall.v1.BackupState
+	136, // 167: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
+	68,  // 168: forestall.v1.DataState.received:type_name -> forestall.v1.Position
+	68,  // 169: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
+	135, // 170: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
+	67,  // 171: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
+	132, // 172: forestall.v1.DataState.flushed:type_name -> forestall.v1.DataState.FlushedEntry
+	136, // 173: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
+	76,  // 174: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
+	87,  // 175: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
+	136, // 176: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
+	136, // 177: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
+	77,  // 178: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
+	133, // 179: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
+	68,  // 180: forestall.v1.Operation.final:type_name -> forestall.v1.Position
+	74,  // 181: forestall.v1.Operation.manual:type_name -> forestall.v1.ManualFailover
+	75,  // 182: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
+	135, // 183: forestall.v1.Operation.horizon:type_name -> google.protobuf.Duration
+	121, // 184: forestall.v1.Operation.target:type_name -> forestall.v1.RestoreTarget
+	70,  // 185: forestall.v1.Operation.progress:type_name -> forestall.v1.RolloutProgress
+	71,  // 186: forestall.v1.RolloutProgress.from:type_name -> forestall.v1.Version
+	71,  // 187: forestall.v1.RolloutProgress.to:type_name -> forestall.v1.Version
+	73,  // 188: forestall.v1.Revisions.earlier:type_name -> forestall.v1.Revision
+	7,   // 189: forestall.v1.Revision.spec:type_name -> forestall.v1.GroupSpec
+	135, // 190: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
+	135, // 191: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
+	45,  // 192: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
+	136, // 193: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
+	136, // 194: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
+	135, // 195: forestall.v1.StepRecord.paused:type_name -> google.protobuf.Duration
+	135, // 196: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
+	136, // 197: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
+	136, // 198: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
+	79,  // 199: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
+	137, // 200: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
+	77,  // 201: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
+	135, // 202: forestall.v1.Decision.horizon:type_name -> google.protobuf.Duration
+	136, // 203: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
+	136, // 204: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
+	136, // 205: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
+	136, // 206: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
+	136, // 207: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
+	83,  // 208: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
+	84,  // 209: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
+	84,  // 210: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
+	136, // 211: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
+	77,  // 212: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
+	135, // 213: forestall.v1.Alarm.horizon:type_name -> google.protobuf.Duration
+	136, // 214: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
+	136, // 215: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
+	30,  // 216: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
+	88,  // 217: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
+	136, // 218: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
+	92,  // 219: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
+	90,  // 220: forestall.v1.RouterStatus.reads:type_name -> forestall.v1.ReadStatus
+	93,  // 221: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
+	135, // 222: forestall.v1.EndpointStatus.longest_wait:type_name -> google.protobuf.Duration
+	135, // 223: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
+	95,  // 224: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
+	136, // 225: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
+	137, // 226: forestall.v1.Event.object:type_name -> google.protobuf.Struct
+	135, // 227: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
+	136, // 228: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	136, // 229: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	101, // 230: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
+	109, // 231: forestall.v1.JoinToken.scope:type_name -> forestall.v1.AccessScope
+	136, // 232: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
+	136, // 233: forestall.v1.Protection.checked_at:type_name -> google.protobuf.Timestamp
+	103, // 234: forestall.v1.Protection.environment:type_name -> forestall.v1.ProtectionLevel
+	136, // 235: forestall.v1.ProtectionLevel.checked_at:type_name -> google.protobuf.Timestamp
+	135, // 236: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
+	136, // 237: forestall.v1.BackupState.last_backup:type_name -> google.protobuf.Timestamp
+	136, // 238: forestall.v1.BackupState.due:type_name -> google.protobuf.Timestamp
+	136, // 239: forestall.v1.BackupState.last_archived:type_name -> google.protobuf.Timestamp
+	136, // 240: forestall.v1.BackupState.failing_since:type_name -> google.protobuf.Timestamp
+	107, // 241: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
+	110, // 242: forestall.v1.AccessScope.roles:type_name -> forestall.v1.RoleBinding
+	112, // 243: forestall.v1.LibvirtSpec.adopt:type_name -> forestall.v1.LibvirtAdopt
+	134, // 244: forestall.v1.LibvirtSpec.sizes:type_name -> forestall.v1.LibvirtSpec.SizesEntry
+	135, // 245: forestall.v1.LibvirtSpec.stop_grace:type_name -> google.protobuf.Duration
+	114, // 246: forestall.v1.LibvirtSpec.migration:type_name -> forestall.v1.MigrationSpec
+	135, // 247: forestall.v1.LibvirtSpec.reset_after:type_name -> google.protobuf.Duration
+	135, // 248: forestall.v1.MigrationSpec.timeout:type_name -> google.protobuf.Duration
+	135, // 249: forestall.v1.MigrationSpec.max_downtime:type_name -> google.protobuf.Duration
+	135, // 250: forestall.v1.RemedySpec.timeout:type_name -> google.protobuf.Duration
+	136, // 251: forestall.v1.RemedyAttempt.at:type_name -> google.protobuf.Timestamp
+	119, // 252: forestall.v1.RestoreSpec.from:type_name -> forestall.v1.PgBackRestSpec
+	121, // 253: forestall.v1.RestoreSpec.target:type_name -> forestall.v1.RestoreTarget
+	68,  // 254: forestall.v1.DataState.FlushedEntry.value:type_name -> forestall.v1.Position
+	113, // 255: forestall.v1.LibvirtSpec.SizesEntry.value:type_name -> forestall.v1.VMSize
+	256, // [256:256] is the sub-list for method output_type
+	256, // [256:256] is the sub-list for method input_type
+	256, // [256:256] is the sub-list for extension type_name
+	256, // [256:256] is the sub-list for extension extendee
+	0,   // [0:256] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_types_proto_init() }
@@ -13729,14 +13825,14 @@ func file_forestall_v1_types_proto_init() {
 	}
 	file_forestall_v1_types_proto_msgTypes[5].OneofWrappers = []any{}
 	file_forestall_v1_types_proto_msgTypes[6].OneofWrappers = []any{}
-	file_forestall_v1_types_proto_msgTypes[98].OneofWrappers = []any{}
+	file_forestall_v1_types_proto_msgTypes[99].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forestall_v1_types_proto_rawDesc), len(file_forestall_v1_types_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   134,
+			NumMessages:   135,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -293,6 +293,7 @@ func encodeCommand(c Command) (*wire.Command, error) {
 		w.Body = &wire.Command_CommitEpoch{CommitEpoch: &wire.CommitEpoch{Operation: string(c.Operation), Epoch: c.Epoch, Proof: string(c.Proof), Position: encodePosition(c.Position)}}
 	case EndOperation:
 		out := &wire.EndOperation{Id: string(c.ID), State: string(c.State), Error: c.Error, Moved: c.Moved, Drilled: c.Drilled, Code: string(c.Code)}
+		out.Cause, out.Remedy = string(c.Cause), c.Remedy
 		if c.Outcome != nil {
 			out.Outcome = text(c.Outcome)
 		}
@@ -554,12 +555,13 @@ func decodeCommand(w *wire.Command) (Command, error) {
 	case *wire.Command_EndOperation:
 		m := b.EndOperation
 		c := EndOperation{ID: forestall.OperationID(m.Id), State: forestall.OperationState(m.State), Error: m.Error, Moved: m.Moved, Drilled: m.Drilled, Code: forestall.ReasonCode(m.Code)}
+		c.Cause, c.Remedy = forestall.RepairCause(m.Cause), m.Remedy
 		if len(m.Outcome) == 0 {
-			return decoded(c, checkState(c.State), checkCode(c.Code))
+			return decoded(c, checkState(c.State), checkCode(c.Code), checkRepairCause(c.Cause))
 		}
 		o, err := decodeRecord[forestall.Outcome](m.Outcome)
 		c.Outcome = &o
-		return decoded(c, err, checkState(c.State), checkCode(c.Code), checkOutcome(&o))
+		return decoded(c, err, checkState(c.State), checkCode(c.Code), checkRepairCause(c.Cause), checkOutcome(&o))
 	case *wire.Command_LabelOperation:
 		o, err := decodeRecord[forestall.Outcome](b.LabelOperation.Outcome)
 		return decoded(LabelOperation{forestall.OperationID(b.LabelOperation.Id), o}, err, checkOutcome(&o))

@@ -244,6 +244,9 @@ type (
 		Moved   bool                 // the group moved, so its cool-down starts at Entry.At
 		Drilled bool                 // the operation was a successful drill
 		Code    forestall.ReasonCode // classifies Error; see State.Storable
+		// Cause and Remedy are set for a failed rejoin, and are stored in the destination's Repair.
+		Cause  forestall.RepairCause
+		Remedy string
 	}
 	// LabelOperation records the outcome of a finished operation.
 	LabelOperation struct {

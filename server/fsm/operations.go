@@ -685,6 +685,7 @@ func (t *tx) releaseResources(g *forestall.Group, o forestall.Operation) {
 // end finishes o, releases its claims and deletes the group's oldest finished operations.
 func (t *tx) end(g *forestall.Group, o forestall.Operation, c EndOperation) {
 	t.releaseResources(g, o)
+	t.recordRepairFailure(o, c)
 	o.Steps = slices.Clone(o.Steps)
 	if n := len(o.Steps); n > 0 && o.Steps[n-1].Ended.IsZero() {
 		o.Steps[n-1].Ended = t.now

@@ -378,6 +378,7 @@ func (t *tx) transition(c Transition) error {
 		}
 		err := t.permit(row, m)
 		if err == nil {
+			clearRepairFailure(m)
 			t.applyTransition(row, m)
 			return nil
 		}

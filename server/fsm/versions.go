@@ -295,4 +295,8 @@ var commandFeatures = []commandFeature{
 	field(ReasonCodes, func(c PutHost) bool { return c.Host.Code != "" }),
 	field(ReasonCodes, func(c StartOperation) bool { return c.Operation.Move != "" }),
 	field(ReasonCodes, func(c AdvanceOperation) bool { return c.Paused != 0 }),
+
+	field(PositiveProof, func(c EndOperation) bool { return c.Cause != "" || c.Remedy != "" }),
+	field(PositiveProof, func(c ImportGroups) bool { return slices.ContainsFunc(c.Transfer.Resources, hasFailedRepair) }),
+	field(PositiveProof, func(c AssumeGroup) bool { return slices.ContainsFunc(c.State.Resources, hasFailedRepair) }),
 }

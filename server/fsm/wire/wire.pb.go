@@ -2550,6 +2550,8 @@ type EndOperation struct {
 	Moved         bool                   `protobuf:"varint,5,opt,name=moved,proto3" json:"moved,omitempty"`
 	Drilled       bool                   `protobuf:"varint,6,opt,name=drilled,proto3" json:"drilled,omitempty"`
 	Code          string                 `protobuf:"bytes,7,opt,name=code,proto3" json:"code,omitempty"`
+	Cause         string                 `protobuf:"bytes,8,opt,name=cause,proto3" json:"cause,omitempty"`
+	Remedy        string                 `protobuf:"bytes,9,opt,name=remedy,proto3" json:"remedy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2629,6 +2631,20 @@ func (x *EndOperation) GetDrilled() bool {
 func (x *EndOperation) GetCode() string {
 	if x != nil {
 		return x.Code
+	}
+	return ""
+}
+
+func (x *EndOperation) GetCause() string {
+	if x != nil {
+		return x.Cause
+	}
+	return ""
+}
+
+func (x *EndOperation) GetRemedy() string {
+	if x != nil {
+		return x.Remedy
 	}
 	return ""
 }
@@ -5526,7 +5542,7 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\toperation\x18\x01 \x01(\tR\toperation\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x14\n" +
 	"\x05proof\x18\x03 \x01(\tR\x05proof\x127\n" +
-	"\bposition\x18\x04 \x01(\v2\x1b.forestall.wire.v1.PositionR\bposition\"\xa8\x01\n" +
+	"\bposition\x18\x04 \x01(\v2\x1b.forestall.wire.v1.PositionR\bposition\"\xd6\x01\n" +
 	"\fEndOperation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05state\x18\x02 \x01(\tR\x05state\x12\x14\n" +
@@ -5534,7 +5550,9 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\aoutcome\x18\x04 \x01(\fR\aoutcome\x12\x14\n" +
 	"\x05moved\x18\x05 \x01(\bR\x05moved\x12\x18\n" +
 	"\adrilled\x18\x06 \x01(\bR\adrilled\x12\x12\n" +
-	"\x04code\x18\a \x01(\tR\x04code\":\n" +
+	"\x04code\x18\a \x01(\tR\x04code\x12\x14\n" +
+	"\x05cause\x18\b \x01(\tR\x05cause\x12\x16\n" +
+	"\x06remedy\x18\t \x01(\tR\x06remedy\":\n" +
 	"\x0eLabelOperation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aoutcome\x18\x02 \x01(\fR\aoutcome\">\n" +
