@@ -54,6 +54,9 @@ type Ref struct {
 	// DiscardData permits Deprovision to delete the data: the leader has verified that another copy
 	// contains it, or has consent. Otherwise Deprovision must keep any files that clients wrote.
 	DiscardData bool
+	// UnseenRestarts is how often the primary may have been restarted since the resource of an
+	// activation last replicated from it.
+	UnseenRestarts uint32
 }
 
 // Report calls Progress if it is set.
