@@ -125,6 +125,7 @@ func (s Subject) observe(t *testing.T, ref drivers.Ref) forestall.Observed {
 func (s Subject) newResource(t *testing.T, name string) drivers.Ref {
 	t.Helper()
 	ref := s.Ref(t, name)
+	ref.DiscardData = true
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 		defer cancel()

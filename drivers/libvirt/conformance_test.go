@@ -16,6 +16,7 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/conformance"
+	"github.com/forestall/forestall/internal/file/kept"
 	"github.com/forestall/forestall/internal/host/procset"
 	lab "github.com/forestall/forestall/test/lab/libvirt"
 )
@@ -112,6 +113,20 @@ func TestDriverConformance(t *testing.T) {
 		},
 		BadSpecs: map[string]forestall.GroupSpec{"a spec without an image": bad},
 	})
+	f.expect(t, "", 0)
+
+	d, ref := &Driver{}, f.ref(t, "kept")
+	for _, method := range []func(context.Context, drivers.Ref) (drivers.Result, error){d.Provision, d.Activate, d.Deprovision, d.Deprovision} {
+		_, err := method(t.Context(), ref)
+		check(t, err)
+	}
+	f.expect(t, "", 1)
+	store := kept.In(filepath.Dir(ref.Dir))
+	disks, err := store.List()
+	if len(disks) != 1 {
+		t.Fatalf("kept %v: %v", disks, err)
+	}
+	check(t, store.Discard(disks[0]))
 	f.expect(t, "", 0)
 }
 

@@ -13,7 +13,9 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/internal/dispose"
 	"github.com/forestall/forestall/drivers/owned"
+	"github.com/forestall/forestall/internal/disposal"
 	"github.com/forestall/forestall/internal/host/virt"
 )
 
@@ -173,15 +175,18 @@ func (d *Driver) Drill(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 	})
 }
 
-// Deprovision deletes a created VM and the volumes that were created with it. An adopted
+// Deprovision deletes a created VM and, if the task permits it, its disk. An adopted
 // domain keeps its definition and disks; it is shut down only if it has been active.
 func (d *Driver) Deprovision(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 	res := drivers.Result{Empty: true}
 	err := leave(ctx, ref, func(v *vm) error {
 		v.removeCopy(ctx)
 		switch {
-		case !v.Adopted:
+		case !v.Adopted && (len(v.Volumes) == 0 || disposal.Permitted(dispose.OfTask(ref))):
 			return v.Delete(v.domain(), v.Volumes...)
+		case !v.Adopted:
+			res.Message = "removed domain " + v.Name + dispose.Note(v.Volumes[0])
+			return v.deleteExceptDisk(ctx)
 		case !v.Activated:
 			res = drivers.Result{Message: "left running unchanged"}
 			return nil
@@ -191,6 +196,18 @@ func (d *Driver) Deprovision(ctx context.Context, ref drivers.Ref) (drivers.Resu
 	})
 	res.Empty = res.Empty && err == nil
 	return res, ref.Wrap("deprovision", err)
+}
+
+// deleteExceptDisk shuts a created VM down and deletes it. Its root disk stays in the storage pool,
+// where its name is unique.
+func (v *vm) deleteExceptDisk(ctx context.Context) error {
+	if err := v.stop(ctx, forestall.FenceGraceful); err != nil {
+		return err
+	}
+	if err := dispose.Register(v.ref, v.Volumes[0], "the VM was removed, and its disk may have no other copy"); err != nil {
+		return err
+	}
+	return v.Delete(v.domain(), v.Volumes[1:]...)
 }
 
 // Release leaves the domain as it is and restores its autostart flag.

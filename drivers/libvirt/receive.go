@@ -17,6 +17,8 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/internal/dispose"
+	"github.com/forestall/forestall/internal/disposal"
 	"github.com/forestall/forestall/internal/host/virt"
 )
 
@@ -190,12 +192,16 @@ func (d *Driver) Vacate(ctx context.Context, ref drivers.Ref) (drivers.Result, e
 			return err
 		}
 		disks, err := v.writableDisks(dom)
+		copied := disposal.Permitted(disposal.Evidence{Contained: v.Sent || v.Incoming != ""}) // an operator's migration may not have copied the disks
 		for _, disk := range disks {
 			created := slices.Contains(v.Volumes, disk.path) || slices.Contains(v.Copies, disk.path)
-			if created && (v.Sent || v.Incoming != "") { // an operator's migration may not have copied it
+			if created && copied {
 				err = errors.Join(err, v.DeleteVolumes(disk.path))
 			} else if kept := setAside(disk.path); kept != "" {
 				notes = append(notes, "the outdated disk is kept as "+kept)
+				if !copied && kept != disk.path {
+					err = errors.Join(err, dispose.Register(ref, kept, "the VM has left this node, and Forestall did not copy this disk"))
+				}
 			}
 		}
 		return err

@@ -26,6 +26,7 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/internal/contain"
+	"github.com/forestall/forestall/drivers/internal/dispose"
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/host/procset"
 	"github.com/forestall/forestall/internal/net/proxyproto"
@@ -320,13 +321,13 @@ func (d *Driver) Drill(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 	spec.Port = 0
 	copyRef := drillRef(ref)
 	copyRef.Spec.Process = &spec
-	if err := d.remove(ctx, copyRef); err != nil { // clean up after an interrupted drill
+	if _, err := d.remove(ctx, copyRef); err != nil { // clean up after an interrupted drill
 		return drivers.Result{}, ref.Wrap("drill", err)
 	}
 	message, err := d.runDrill(ctx, ref, copyRef, r)
 	rctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 	defer cancel()
-	if rerr := d.remove(rctx, copyRef); err == nil {
+	if _, rerr := d.remove(rctx, copyRef); err == nil {
 		err = rerr
 	}
 	return drivers.Result{Address: r.Address(ref.Host), Message: message}, ref.Wrap("drill", err)
@@ -336,6 +337,7 @@ func (d *Driver) Drill(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 func drillRef(ref drivers.Ref) drivers.Ref {
 	ref.Dir = string(owned.PlaceOf(ref.Dir).Drill())
 	ref.Resource += "+drill" // not a valid resource ID, so it cannot collide
+	ref.DiscardData = true   // it has no clients
 	return ref
 }
 
@@ -373,37 +375,40 @@ func (d *Driver) runDrill(ctx context.Context, ref, copyRef drivers.Ref, own rec
 // Deprovision implements drivers.Driver. It does not touch a directory that has no
 // state file or belongs to another resource.
 func (d *Driver) Deprovision(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
-	if err := d.remove(ctx, ref); err != nil {
+	keptAt, err := d.remove(ctx, ref)
+	if err != nil {
 		return drivers.Result{}, ref.Wrap("deprovision", err)
 	}
-	return drivers.Result{Empty: true, Message: "all processes stopped and directory removed"}, nil
+	return drivers.Result{Empty: true, Message: "all processes stopped and directory removed" + dispose.Note(keptAt)}, nil
 }
 
-// remove stops the resource's processes and deletes the files that the driver created. It
+// remove stops the resource's processes and disposes of the files that the driver created. It
 // deletes the state file last, so an interrupted call can be repeated.
-func (d *Driver) remove(ctx context.Context, ref drivers.Ref) error {
+func (d *Driver) remove(ctx context.Context, ref drivers.Ref) (keptAt string, _ error) {
 	r, there, err := stateFile.Leave(ref, lockFile)
 	if err != nil {
-		return err
+		return "", err
 	}
 	if err := d.stop(ctx, ref, r); err != nil || !there {
-		return err
+		return "", err
 	}
 	d.watch.Reap(ref.Resource, r.mainProcess())
 	p := owned.PlaceOf(ref.Dir)
 	paths := []string{string(p.Drill()), p.Log(), p.At(lockFile)}
 	if r.OwnData {
-		paths = append([]string{p.Data()}, paths...)
+		if keptAt, err = dispose.Retired(ref, p.Data()); err != nil {
+			return "", err
+		}
 	}
 	if _, err := os.Stat(string(p.Drill())); err == nil {
-		if err := d.remove(ctx, drillRef(ref)); err != nil {
-			return err
+		if _, err := d.remove(ctx, drillRef(ref)); err != nil {
+			return "", err
 		}
 	}
 	d.probeRuns.Delete(ref.Dir)
 	d.servers.Forget(ref)
 	removeGroup(d.group(ref.Resource))
-	return stateFile.Remove(p, paths...)
+	return keptAt, stateFile.Remove(p, paths...)
 }
 
 // Monitor implements drivers.Driver. An instance is ready if its readiness check

@@ -92,10 +92,13 @@ func (s Store) move(from string, e Entry) error {
 func (s Store) Register(e Entry) (err error) {
 	adding.Lock()
 	defer adding.Unlock()
-	if e.Inode, err = inodeOf(e.Path); err != nil {
+	if e.Inode, err = inodeOf(e.Path); err != nil && !errors.Is(err, fs.ErrPermission) { // as in a storage pool
 		return err
 	}
-	entries, _ := s.List() // a damaged record must not prevent a new one
+	entries, err := s.List()
+	if err != nil {
+		return err
+	}
 	for _, old := range entries {
 		if old.Path != e.Path {
 			continue
@@ -111,8 +114,7 @@ func (s Store) Register(e Entry) (err error) {
 	return s.write(e)
 }
 
-// List returns the entries whose files exist, ordered by ID. It returns the readable entries
-// together with an error for the others.
+// List returns the entries whose files may exist, ordered by ID.
 func (s Store) List() ([]Entry, error) {
 	dirs, err := os.ReadDir(string(s))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -121,13 +123,14 @@ func (s Store) List() ([]Entry, error) {
 	var entries []Entry
 	for _, d := range dirs {
 		e, failed := s.read(d.Name())
-		if failed == nil {
-			_, failed = os.Lstat(e.Path)
+		if errors.Is(failed, fs.ErrNotExist) {
+			continue
 		}
-		if failed == nil {
+		if failed != nil {
+			e = Entry{ID: d.Name(), Resource: d.Name(), Path: s.dir(d.Name()), Reason: failed.Error()}
+		}
+		if _, failed = os.Lstat(e.Path); !errors.Is(failed, fs.ErrNotExist) {
 			entries = append(entries, e)
-		} else if !errors.Is(failed, fs.ErrNotExist) {
-			err = errors.Join(err, failed)
 		}
 	}
 	return entries, err

@@ -1,0 +1,40 @@
+package process
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/forestall/forestall/internal/file/kept"
+)
+
+func TestDeprovisionKeepsFilesUnlessTheTaskDiscardsThem(t *testing.T) {
+	for name, want := range map[string]int{"files": 1, "discarded": 0, "directories": 0} {
+		t.Run(name, func(t *testing.T) {
+			d, ref := started(t, name, nil)
+			if _, err := d.Drill(t.Context(), ref); err != nil { // its copy is never kept
+				t.Fatal(err)
+			}
+			if file := filepath.Join(ref.Dir, "data", "starts"); name == "directories" {
+				if err := errors.Join(os.Remove(file), os.Mkdir(file, 0o700)); err != nil {
+					t.Fatal(err)
+				}
+			}
+			ref.DiscardData = name == "discarded"
+			res, err := d.Deprovision(t.Context(), ref)
+			ref.DiscardData = true // a later resource of the same name must not affect them
+			cleanup(t, driver(), ref)
+			entries, listErr := kept.In(filepath.Dir(ref.Dir)).List()
+			if _, gone := os.Stat(ref.Dir); err != nil || listErr != nil || gone == nil || len(entries) != want {
+				t.Fatalf("kept %+v; errors: %v, %v, %v", entries, err, listErr, gone)
+			}
+			for _, e := range entries {
+				if content, err := os.ReadFile(filepath.Join(e.Path, "starts")); len(content) == 0 || !strings.Contains(res.Message, e.Path) {
+					t.Errorf("%s: read %q: %v", res.Message, content, err)
+				}
+			}
+		})
+	}
+}
