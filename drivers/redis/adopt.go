@@ -162,6 +162,7 @@ func forgetTimeline(ctx context.Context, c *resp.Conn) error {
 	if timeline, _, err := readTimeline(ctx, c); err != nil || timeline == 0 {
 		return err
 	}
-	_, _ = c.Do(ctx, "FUNCTION", "DELETE", progressLibrary) // it may not exist
+	_, _ = c.Do(ctx, "FUNCTION", "DELETE", progressLibrary) // these may not exist
+	_, _ = c.Do(ctx, "FUNCTION", "DELETE", historyLibrary)
 	return run(ctx, c, []string{"FUNCTION", "DELETE", library})
 }

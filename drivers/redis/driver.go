@@ -15,7 +15,6 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -27,6 +26,7 @@ import (
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/internal/adoption"
 	"github.com/forestall/forestall/drivers/internal/contain"
+	"github.com/forestall/forestall/drivers/internal/dispose"
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/db/redislogin"
 	"github.com/forestall/forestall/internal/db/resp"
@@ -47,6 +47,8 @@ type Driver struct {
 	reloads  sync.Map // resource directory to reloaded
 	stalls   sync.Map // resource directory to stall
 	marked   sync.Map // resource directory to forestall.Position; see markProgress
+	tails    sync.Map // resource directory to measuredTail
+	syncs    sync.Map // resource directory to syncAttempts
 
 	testWrites sync.Map // resource directory to *background.Check
 }
@@ -136,7 +138,7 @@ func (d *Driver) acquireData(ctx context.Context, ref drivers.Ref, p resourceDir
 	if _, err := os.Stat(p.Data()); err == nil && !r.OwnData {
 		return fmt.Errorf("%s was not created by Forestall; move it away and retry: %w", p.Data(), forestall.ErrRefused)
 	}
-	if err := r.change(p, func(r *record) { r.OwnData = true }); err != nil {
+	if err := r.change(p, func(r *record) { r.OwnData, r.Unused = true, r.Unused || !r.OwnData }); err != nil {
 		return err
 	}
 	if err := os.Mkdir(p.Data(), 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
@@ -151,7 +153,7 @@ func (d *Driver) provision(ctx context.Context, ref drivers.Ref, r *record) (sta
 		return state{}, err
 	}
 	if err := d.start(ctx, ref, p, r, false); err != nil {
-		return state{}, err
+		return state{}, startFailure(ctx, p, err)
 	}
 	c, err := connectLocal(ctx, ref, p)
 	if err != nil {
@@ -163,59 +165,11 @@ func (d *Driver) provision(ctx context.Context, ref drivers.Ref, r *record) (sta
 			return state{}, err
 		}
 	}
-	return awaitCatchUp(ctx, ref, *r, c)
-}
-
-// join makes the running server a replica of ref.Source. That discards data that the source
-// lacks, so it refuses a source with an older timeline.
-func (d *Driver) join(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, c *resp.Conn) error {
-	s, err := queryState(ctx, c)
-	if err != nil {
-		return err
+	s, err := d.awaitCatchUp(ctx, ref, p, *r, c)
+	if err != nil || s.timeline == 0 {
+		return s, err
 	}
-	if s.writer && !s.stray {
-		return fmt.Errorf("the server is a primary and must be fenced before it can replicate from %s: %w", ref.Source, forestall.ErrRefused)
-	}
-	from, err := queryRemote(ctx, ref, ref.Source)
-	if err != nil {
-		return fmt.Errorf("query source %s: %w", ref.Source, err)
-	}
-	if from.loading {
-		return fmt.Errorf("source %s is still loading its data", ref.Source)
-	}
-	if from.timeline < s.timeline {
-		return fmt.Errorf("the local data (timeline %d) is newer than that of %s (timeline %d), and replicating would erase it: %w", s.timeline, ref.Source, from.timeline, forestall.ErrRefused)
-	}
-	if err := r.change(p, func(r *record) {
-		r.Source, r.Writer, r.Fenced, r.Final = ref.Source, false, false, forestall.Position{}
-	}); err != nil {
-		return err
-	}
-	return follow(ctx, ref, c, ref.Source)
-}
-
-// follow makes the server replicate from source. The password is set in memory only and is not
-// written to a file.
-func follow(ctx context.Context, ref drivers.Ref, c *resp.Conn, source string) error {
-	host, port, err := net.SplitHostPort(source)
-	if err != nil {
-		return fmt.Errorf("source %q: %w", source, err)
-	}
-	secret, err := password(ref.Spec.Redis.PasswordFile)
-	if err != nil {
-		return err
-	}
-	return run(ctx, c, []string{"CONFIG", "SET", "masteruser", adminUser, "masterauth", secret, minReplicas, blockingMinReplicas}, []string{"REPLICAOF", host, port})
-}
-
-// queryRemote returns the replication state of another server of the group.
-func queryRemote(ctx context.Context, ref drivers.Ref, at string) (state, error) {
-	c, err := dialMember(ctx, ref, at)
-	if err != nil {
-		return state{}, err
-	}
-	defer c.Close()
-	return queryState(ctx, c)
+	return s, r.change(p, func(r *record) { r.Unused, r.Kept = false, nil })
 }
 
 func dialMember(ctx context.Context, ref drivers.Ref, address string) (*resp.Conn, error) {
@@ -224,57 +178,6 @@ func dialMember(ctx context.Context, ref drivers.Ref, address string) (*resp.Con
 		return nil, err
 	}
 	return redislogin.Dial(ctx, ref.Spec.Redis.TLS, address, adminUser, secret)
-}
-
-// streaming reports whether a connected replica has received a command from its source. After
-// a diskless full sync, the link can be up for a second before the source streams. If the
-// source is idle, streaming publishes a message on it to generate traffic without changing
-// data.
-func streaming(ctx context.Context, ref drivers.Ref, s state) bool {
-	if s.streamed {
-		return true
-	}
-	ctx, cancel := context.WithTimeout(ctx, queryTimeout/3)
-	defer cancel()
-	if c, err := dialMember(ctx, ref, s.source); err == nil {
-		defer c.Close()
-		if source, err := queryState(ctx, c); err == nil && source.offset <= s.offset {
-			_, _ = c.Do(ctx, "PUBLISH", "__forestall__:sync", "") // on an error, the source's periodic ping has the same effect
-		}
-	}
-	return false
-}
-
-// replicationLag returns how many bytes s is behind its source. It returns false if the source
-// cannot be queried.
-func replicationLag(ctx context.Context, ref drivers.Ref, r record, s state) (forestall.Bytes, bool) {
-	ctx, cancel := context.WithTimeout(ctx, queryTimeout/3)
-	defer cancel()
-	from, err := queryRemote(ctx, ref, r.Source)
-	if err != nil {
-		return 0, false
-	}
-	return forestall.Bytes(max(from.offset, s.offset) - s.offset), true
-}
-
-// awaitCatchUp waits until a replica streams from its source within redis.max_lag. It returns
-// immediately for a server without a source.
-func awaitCatchUp(ctx context.Context, ref drivers.Ref, r record, c *resp.Conn) (state, error) {
-	for {
-		s, err := queryState(ctx, c)
-		if err != nil || r.Source == "" {
-			return s, err
-		}
-		if s.linked && !s.syncing && !s.loading && s.source == r.Source && streaming(ctx, ref, s) {
-			if lag, known := replicationLag(ctx, ref, r, s); known && lag <= ref.Spec.Redis.MaxLag {
-				return s, nil
-			}
-		}
-		ref.Report(50, "synchronizing with "+r.Source)
-		if err := owned.Sleep(ctx, 10*time.Millisecond); err != nil {
-			return s, fmt.Errorf("the replica has not caught up with %s (server log: %s): %w", r.Source, dirOf(ref.Dir).logSummary(), err)
-		}
-	}
 }
 
 // Activate implements drivers.Driver. When it returns, the server accepts writes and
@@ -301,6 +204,9 @@ func (d *Driver) makePrimary(ctx context.Context, ref drivers.Ref, r record) (dr
 	defer c.Close()
 	s, err := d.promote(ctx, ref, p, &r, c)
 	res := drivers.Result{Address: r.Address(ref.Host), Position: s.position()}
+	if errors.Is(err, drivers.ErrOutdated) && !res.Position.Known() {
+		res.Position.Offset = 1 // ErrOutdated needs a position, and an empty server has the lowest
+	}
 	if err != nil {
 		return res, err
 	}
@@ -316,11 +222,15 @@ func (d *Driver) promote(ctx context.Context, ref drivers.Ref, p resourceDir, r 
 		return s, err
 	}
 	writes := s.writer && !s.stray
+	ended := r.Ended // if an interrupted promotion has already allowed writes
+	if ended.Timeline != s.timeline {
+		ended = extent{Timeline: s.timeline, Whole: true}
+	}
 	if !writes {
-		if s, err = awaitMinPosition(ctx, ref, *r, c); err != nil {
+		if s, ended, err = d.awaitMinPosition(ctx, ref, p, *r, c); err != nil {
 			return s, err
 		}
-		if err := checkNotBehind(ctx, ref, c, s); err != nil {
+		if err := checkNotBehind(ctx, ref, *r, ended); err != nil {
 			return s, err
 		}
 		if r.Source != "" && ref.MinPosition.Known() && ref.Spec.Capabilities().Volatile {
@@ -335,11 +245,14 @@ func (d *Driver) promote(ctx context.Context, ref drivers.Ref, p resourceDir, r 
 		}
 		return s, finishPromotion(ctx, ref, p, r, c)
 	}
-	timeline, err := nextTimeline(s.timeline, ref.Epoch)
+	timeline, err := nextTimeline(max(s.timeline, r.Timeline), ref.Epoch)
 	if err != nil {
 		return s, err
 	}
-	if err := r.change(p, func(r *record) { r.Writer, r.Fenced, r.Source, r.Final = true, false, "", forestall.Position{} }); err != nil {
+	if err := r.change(p, func(r *record) {
+		r.Writer, r.Fenced, r.Source, r.Final, r.FinalLog = true, false, "", forestall.Position{}, ""
+		r.Timeline, r.Ended, r.Unused = timeline, ended, false
+	}); err != nil {
 		return s, err
 	}
 	if ref.MayWrite != nil {
@@ -352,7 +265,7 @@ func (d *Driver) promote(ctx context.Context, ref drivers.Ref, p resourceDir, r 
 	if err := run(ctx, c, []string{"REPLICAOF", "NO", "ONE"}, []string{"CLIENT", "UNPAUSE"}, []string{"CONFIG", "SET", minReplicas, "0"}); err != nil {
 		return s, err
 	}
-	if err := writeTimeline(ctx, p, r, c, timeline); err != nil {
+	if err := writeTimeline(ctx, p, r, c); err != nil {
 		return s, err
 	}
 	if err := finishPromotion(ctx, ref, p, r, c); err != nil {
@@ -370,35 +283,31 @@ func (d *Driver) promote(ctx context.Context, ref drivers.Ref, p resourceDir, r 
 // errReplayBehind means that a replica has not reached ref.MinPosition.
 var errReplayBehind = errors.New("the replica has not replayed the former primary's final position")
 
-// awaitMinPosition waits until the server has reached ref.MinPosition. It returns
+// awaitMinPosition waits until the server has reached ref.MinPosition, and returns its extent. It returns
 // forestall.ErrRefused if the replication link is down, a full sync is running, or the offset
 // stops advancing.
-func awaitMinPosition(ctx context.Context, ref drivers.Ref, r record, c *resp.Conn) (state, error) {
+func (d *Driver) awaitMinPosition(ctx context.Context, ref drivers.Ref, p resourceDir, r record, c *resp.Conn) (s state, own extent, err error) {
 	var was uint64
 	since := time.Now()
 	for {
-		s, err := queryState(ctx, c)
-		if err != nil {
-			return s, err
+		if s, err = queryState(ctx, c); err != nil {
+			return s, own, err
 		}
-		at := s.position()
-		// An append-only file contains every write but no replication offset, so use the position
-		// that the fence recorded. A snapshot stores its own offset.
-		if s.logged && at.Less(r.Final) && s.timeline == r.Final.Timeline {
-			at = r.Final
+		if r.Source != "" && s.position().Contains(ref.MinPosition) { // the former primary's final position
+			return s, extent{Timeline: s.timeline, Whole: true}, nil
 		}
-		// The snapshot contains the primary's last write. The replicas' offsets are higher only
-		// because of replication pings, so treat MinPosition as reached.
-		if r.Source == "" && r.Saved.Known() && at.Timeline == r.Saved.Timeline && !at.Less(r.Saved) && at.Timeline == ref.MinPosition.Timeline {
-			at.Offset = max(at.Offset, ref.MinPosition.Offset)
+		if own, err = d.measure(ctx, p, r, c, s); err != nil {
+			return s, own, err
 		}
+		at := own.position()
 		switch {
 		case s.syncing || s.loading || r.Source != "" && s.timeline == 0:
 			err = fmt.Errorf("the full synchronization from %s is incomplete: %w", r.Source, forestall.ErrRefused)
-		case !at.Less(ref.MinPosition):
-			return s, nil
+		// Replication pings can advance a replica's offset beyond the last write.
+		case !at.Less(ref.MinPosition), own.Whole && at.Timeline == ref.MinPosition.Timeline:
+			return s, own, nil
 		case r.Source == "":
-			err = fmt.Errorf("the server restarted at position %s, behind %s, and would erase its replicas' data; fail over instead: %w", at, ref.MinPosition, drivers.ErrOutdated)
+			err = fmt.Errorf("the server restarted at position %s, behind a replica at %s; fail over instead: %w", at, ref.MinPosition, drivers.ErrOutdated)
 		default:
 			err = fmt.Errorf("%w: replayed %s, needed %s: %w", errReplayBehind, at, ref.MinPosition, forestall.ErrRefused)
 		}
@@ -406,11 +315,11 @@ func awaitMinPosition(ctx context.Context, ref drivers.Ref, r record, c *resp.Co
 			was, since = s.offset, time.Now()
 		}
 		if !s.linked || s.syncing || time.Since(since) > 2*time.Second {
-			return s, err
+			return s, own, err
 		}
 		ref.Report(30, err.Error())
 		if serr := owned.Sleep(ctx, 5*time.Millisecond); serr != nil {
-			return s, errors.Join(err, serr)
+			return s, own, errors.Join(err, serr)
 		}
 	}
 }
@@ -463,6 +372,9 @@ func (d *Driver) Fence(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 	if err := r.change(p, func(r *record) {
 		if r.Writer {
 			r.Fenced, r.Writer, r.Source, r.Final, r.Saved = true, false, "", final, saved
+			if final.Known() {
+				r.FinalLog = readAppendLog(p, *r, false).end
+			}
 		}
 	}); err != nil {
 		return drivers.Result{Address: r.Address(ref.Host), Empty: true}, ref.Wrap("fence", err)
@@ -493,22 +405,6 @@ func (d *Driver) Restart(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 	return res, ref.Wrap("restart", err)
 }
 
-// resume reconnects a restarted replica to its source and returns its position.
-func (d *Driver) resume(ctx context.Context, ref drivers.Ref, p resourceDir, r record) (forestall.Position, error) {
-	c, err := connectLocal(ctx, ref, p)
-	if err != nil {
-		return forestall.Position{}, err
-	}
-	defer c.Close()
-	if r.Source != "" {
-		if err := follow(ctx, ref, c, r.Source); err != nil {
-			return forestall.Position{}, err
-		}
-	}
-	s, err := queryState(ctx, c)
-	return s.position(), err
-}
-
 // Release implements drivers.Releaser. The server keeps running. For a primary,
 // Release removes the start-up write block from redis.conf. A replica's source is not
 // stored there, so it restarts read-only and without replicating.
@@ -525,6 +421,9 @@ func (d *Driver) Release(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 }
 
 func (d *Driver) release(ctx context.Context, ref drivers.Ref, p resourceDir, r record) (string, error) {
+	if r.Source != "" {
+		_ = releaseLogin(ctx, ref, p) // a stopped or unresponsive server must not block a release
+	}
 	if r.Adopted != nil {
 		return d.releaseAdopted(ctx, ref, p, r)
 	}
@@ -596,7 +495,10 @@ func (d *Driver) drill(ctx context.Context, ref drivers.Ref, scratch resourceDir
 	}
 	other := ref
 	other.Dir = scratch.String()
-	before, err := save(ctx, ref, dirOf(ref.Dir), scratch)
+	before, err := save(ctx, ref, dirOf(ref.Dir))
+	if err == nil {
+		err = takeSnapshot(ref, dirOf(ref.Dir), scratch)
+	}
 	if err != nil {
 		return "", fmt.Errorf("save a snapshot for the drill: %w", err)
 	}
@@ -627,9 +529,9 @@ func (d *Driver) drill(ctx context.Context, ref drivers.Ref, scratch resourceDir
 	return fmt.Sprintf("a copy of timeline %d loaded, accepted a write and has %v keys, after %v", s.timeline, n, time.Since(began).Round(time.Millisecond)), nil
 }
 
-// save runs BGSAVE on the server in p and gives the snapshot to scratch. The copy cannot be made
+// save runs BGSAVE on the server in p and waits for it. A copy cannot be made
 // by replication, because a replica whose link is down does not serve other replicas.
-func save(ctx context.Context, ref drivers.Ref, p, scratch resourceDir) (state, error) {
+func save(ctx context.Context, ref drivers.Ref, p resourceDir) (state, error) {
 	c, err := connectLocal(ctx, ref, p)
 	if err != nil {
 		return state{}, err
@@ -658,7 +560,7 @@ func save(ctx context.Context, ref drivers.Ref, p, scratch resourceDir) (state, 
 		case status != "ok":
 			return s, fmt.Errorf("BGSAVE finished with status %q; server log: %s", status, p.logSummary())
 		case done != had:
-			return s, takeSnapshot(ref, p, scratch)
+			return s, nil
 		}
 		ref.Report(30, "saving")
 		if err := owned.Sleep(ctx, 5*time.Millisecond); err != nil {
@@ -674,7 +576,7 @@ func takeSnapshot(ref drivers.Ref, p, scratch resourceDir) error {
 	if err != nil {
 		return err
 	}
-	from, to := filepath.Join(p.Data(), filepath.Base(r.fileName("dbfilename", dumpFile))), filepath.Join(scratch.Data(), dumpFile)
+	from, to := p.snapshot(r), filepath.Join(scratch.Data(), dumpFile)
 	if r.Adopted != nil || hasSavePoints(ref) {
 		return linkOrCopy(from, to)
 	}
@@ -688,36 +590,51 @@ func (d *Driver) Deprovision(ctx context.Context, ref drivers.Ref) (drivers.Resu
 	if revertsAdoption(ref) {
 		return d.Release(ctx, ref)
 	}
-	if err := d.remove(ctx, ref); err != nil {
+	keptAt, err := d.remove(ctx, ref)
+	if err != nil {
 		return drivers.Result{}, ref.Wrap("deprovision", err)
 	}
-	return drivers.Result{Empty: true, Message: "all processes stopped and directory removed"}, nil
+	return drivers.Result{Empty: true, Message: "all processes stopped and directory removed" + dispose.Note(keptAt)}, nil
 }
 
-// remove stops the resource's processes and deletes the files that the driver created. It
-// deletes the state file last, so an interrupted call can be repeated.
-func (d *Driver) remove(ctx context.Context, ref drivers.Ref) error {
+// remove stops the resource's processes and deletes the files that the driver created, except data that
+// may have no other copy. It deletes the state file last, so an interrupted call can be repeated.
+func (d *Driver) remove(ctx context.Context, ref drivers.Ref) (keptAt string, err error) {
 	r, there, err := stateFile.Leave(ref)
 	if err != nil {
-		return err
+		return "", err
 	}
 	p := dirOf(ref.Dir)
 	if !there {
-		return Stop(ctx, ref.Dir)
+		return "", Stop(ctx, ref.Dir)
+	}
+	unused, err := prepareRemoval(ctx, ref, p, r)
+	if err == nil {
+		err = r.change(p, func(r *record) { r.Unused = r.Unused && unused })
+	}
+	if err != nil {
+		return "", err
 	}
 	if err := d.servers.Stop(ctx, instance(ref, p, r), func() error { _, err := d.stop(ctx, ref, p, grace(ctx, ref)); return err }); err != nil {
-		return err
+		return "", err
 	}
 	d.servers.Forget(ref)
 	d.reloads.Delete(ref.Dir)
 	d.stalls.Delete(p.String())
 	d.testWrites.Delete(p.String())
 	d.marked.Delete(p.String())
-	paths := []string{p.Drill().String(), p.Run(), p.Conf(), p.Log()}
+	d.tails.Delete(p.String())
+	d.syncs.Delete(p.String())
+	if r.OwnData && !unused {
+		if keptAt, err = dispose.Retired(ref, p.Data()); err != nil {
+			return "", err
+		}
+	}
+	paths := []string{p.Drill().String(), p.staging(), p.Run(), p.Conf(), p.Log()}
 	if r.OwnData || r.Adopted != nil { // for an adopted server, this removes only the link
 		paths = append([]string{p.Data()}, paths...)
 	}
-	return stateFile.Remove(p.Place, paths...)
+	return keptAt, stateFile.Remove(p.Place, paths...)
 }
 
 // Monitor implements drivers.Driver. A server that does not respond is reported as
@@ -755,9 +672,27 @@ func (d *Driver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Observ
 	return o, nil
 }
 
+// queryStatus returns the state and link of the server in p, using a new connection.
+func (d *Driver) queryStatus(ctx context.Context, ref drivers.Ref, p resourceDir, r record) (state, link, error) {
+	c, err := connectLocal(ctx, ref, p)
+	if err != nil {
+		return state{}, link{}, err
+	}
+	defer c.Close()
+	s, err := queryState(ctx, c)
+	if err != nil || s.writer && !s.stray {
+		return s, link{position: s.position()}, err
+	}
+	l, err := d.checkLink(ctx, ref, p, r, c, s, queryTimeout/3)
+	if err != nil { // the server has responded, so report what is known
+		l = link{position: s.position(), fault: err}
+	}
+	return s, l, nil
+}
+
 // checkReadiness queries the running server in p, and sets o.Data, o.Ready and o.ReadyWhy.
 func (d *Driver) checkReadiness(ctx context.Context, ref drivers.Ref, p resourceDir, r record, o *forestall.Observed) {
-	s, err := queryLocal(ctx, ref, p)
+	s, l, err := d.queryStatus(ctx, ref, p, r)
 	if errors.Is(err, resp.ErrMaxClients) {
 		// The server is still serving its existing clients, because the thread that rejected this
 		// connection also handles theirs.
@@ -768,7 +703,7 @@ func (d *Driver) checkReadiness(ctx context.Context, ref drivers.Ref, p resource
 		o.ReadyWhy = "no response: " + err.Error()
 		return
 	}
-	at := s.position()
+	at := l.position
 	o.Version = s.version
 	if s.saveFailed {
 		o.Fault, o.FaultWhy = persistenceFault(ctx, ref, p)
@@ -778,7 +713,7 @@ func (d *Driver) checkReadiness(ctx context.Context, ref drivers.Ref, p resource
 		o.Data.Role = forestall.RoleWriter
 		o.Data.Unfenceable = missingWriteBlock(p, r)
 	} else if s.linked {
-		o.Data.Source = s.source
+		o.Data.Source, o.Data.LagBytes = s.source, l.lag
 	}
 	var why string
 	switch {
@@ -788,7 +723,7 @@ func (d *Driver) checkReadiness(ctx context.Context, ref drivers.Ref, p resource
 		if r.Writer && !r.adoptionPending() {
 			d.markProgress(ctx, ref, p, s)
 		}
-	case s.loading:
+	case s.loading && !s.syncing:
 		why = "the server is loading its data"
 	case r.Writer:
 		why = "the server should be the primary but does not accept writes"
@@ -796,19 +731,8 @@ func (d *Driver) checkReadiness(ctx context.Context, ref drivers.Ref, p resource
 		why = "the server was promoted outside Forestall and rejects writes"
 	case r.Fenced:
 		why = "the former primary is fenced and has not rejoined as a replica"
-	case r.Source == "":
-	case s.syncing:
-		why = "full synchronization in progress from " + r.Source
-	case !s.linked || s.source != r.Source:
-		why = fmt.Sprintf("not replicating from %s: %s", r.Source, p.logSummary())
-	case !streaming(ctx, ref, s):
-		why = "waiting for " + r.Source + " to start streaming"
-	default:
-		lag, known := replicationLag(ctx, ref, r, s)
-		o.Data.LagBytes = lag
-		if known && lag > ref.Spec.Redis.MaxLag {
-			why = fmt.Sprintf("replication lag is %s, above redis.max_lag (%s)", lag, ref.Spec.Redis.MaxLag)
-		}
+	case r.Source != "":
+		why = l.unready(ref, r, s)
 	}
 	if o.Ready, o.ReadyWhy = why == "", why; o.Ready {
 		o.ReadyWhy = fmt.Sprintf("%s at %s", o.Data.Role, at)

@@ -19,6 +19,9 @@ func FuzzServerResponses(f *testing.F) {
 		if err == nil && s.writer && s.source != "" {
 			t.Errorf("%q: %+v", info, s)
 		}
+		if n, _ := sizeOfWrites(bufio.NewReader(strings.NewReader(functions))); n > uint64(len(functions)) {
+			t.Errorf("%q has %d bytes of writes", functions, n)
+		}
 		if v, err := resp.Read(bufio.NewReader(strings.NewReader(functions))); err == nil {
 			timelineIn(v)
 		}

@@ -63,6 +63,15 @@ type state struct {
 	offset   uint64 // replication offset that it has applied
 
 	saveFailed bool // the last snapshot or AOF write failed
+	rewriting  bool // the append-only file is being rewritten
+	logBehind  bool // the append-only file may lack applied writes
+	counting   bool // writes advance the offset, which needs a replication backlog
+
+	run     string // identifies the process
+	lineage string // the replication ID
+	login   string // the user as which it replicates
+
+	replicas, fullSyncs uint64 // connected now; served since its start
 }
 
 // position returns the replication position. It is zero if the timeline is unknown or the data
@@ -83,7 +92,7 @@ func queryState(ctx context.Context, c *resp.Conn) (state, error) {
 		if err != nil {
 			return state{}, err
 		}
-		text, err := c.Text(ctx, "INFO", "replication", "server", "persistence")
+		text, err := c.Text(ctx, "INFO", "replication", "server", "persistence", "stats")
 		if err != nil {
 			return state{}, err
 		}
@@ -96,8 +105,10 @@ func queryState(ctx context.Context, c *resp.Conn) (state, error) {
 			return state{}, err
 		}
 		if after == before {
-			least, _, err := configGet(ctx, c, minReplicas)
-			s.timeline, s.loading, s.stray = after, s.loading || loading, s.writer && least == blockingMinReplicas
+			v, err := c.Do(ctx, "CONFIG", "GET", minReplicas, "masteruser")
+			config := asMap(v)
+			s.login = asText(config["masteruser"])
+			s.timeline, s.loading, s.stray = after, s.loading || loading, s.writer && config[minReplicas] == blockingMinReplicas
 			return s, err
 		}
 	}
@@ -111,11 +122,16 @@ func readTimeline(ctx context.Context, c *resp.Conn) (timeline uint32, loading b
 	return timelineIn(v), false, err
 }
 
-// writeTimeline stores the timeline number in the Redis data. A server at maxmemory rejects
-// that write, so the limit is saved in r and removed; finishPromotion restores it.
-func writeTimeline(ctx context.Context, p resourceDir, r *record, c *resp.Conn, timeline uint32) error {
-	load := []string{"FUNCTION", "LOAD", "REPLACE", timelineLibrary(timeline)}
-	if _, err := c.Do(ctx, load...); resp.Kind(err) != "OOM" {
+// writeTimeline stores r.Ended and r.Timeline in the Redis data. A server at maxmemory rejects
+// those writes, so the limit is saved in r and removed; finishPromotion restores it.
+func writeTimeline(ctx context.Context, p resourceDir, r *record, c *resp.Conn) error {
+	history, err := readHistory(ctx, c)
+	if err != nil {
+		return err
+	}
+	loadHistory := []string{"FUNCTION", "LOAD", "REPLACE", historyCode(withEnd(history, r.Ended))}
+	load := []string{"FUNCTION", "LOAD", "REPLACE", timelineLibrary(r.Timeline)}
+	if err := run(ctx, c, loadHistory, load); resp.Kind(err) != "OOM" {
 		return err
 	}
 	limit, _, err := configGet(ctx, c, "maxmemory")
@@ -125,7 +141,7 @@ func writeTimeline(ctx context.Context, p resourceDir, r *record, c *resp.Conn, 
 	if err := r.change(p, func(r *record) { r.MaxMemory = limit }); err != nil {
 		return err
 	}
-	return run(ctx, c, []string{"CONFIG", "SET", "maxmemory", "0"}, load)
+	return run(ctx, c, []string{"CONFIG", "SET", "maxmemory", "0"}, loadHistory, load)
 }
 
 // finishPromotion restores the settings that were relaxed to write the timeline.
@@ -175,7 +191,12 @@ func parse(info map[string]string) (state, error) {
 		syncing: info["master_sync_in_progress"] == "1", version: cmp.Or(info["valkey_version"], info["redis_version"]),
 		streamed: info["repl_backlog_histlen"] != "0", logged: info["aof_enabled"] == "1", loaded: info["loading_loaded_perc"],
 		saveFailed: info["rdb_last_bgsave_status"] == "err" || info["aof_last_write_status"] == "err",
+		rewriting:  info["aof_rewrite_in_progress"] == "1", counting: info["repl_backlog_active"] == "1",
+		logBehind: info["aof_buffer_length"] != "0" || info["aof_rewrite_scheduled"] == "1" || info["aof_last_bgrewrite_status"] == "err",
+		run:       info["run_id"], lineage: info["master_replid"],
 	}
+	s.replicas, _ = strconv.ParseUint(info["connected_slaves"], 10, 64) // both are only used in a diagnosis
+	s.fullSyncs, _ = strconv.ParseUint(info["sync_full"], 10, 64)
 	field := "master_repl_offset"
 	if !s.writer {
 		field = "slave_repl_offset"

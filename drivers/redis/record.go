@@ -1,6 +1,8 @@
 package redis
 
 import (
+	"path/filepath"
+
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers/owned"
 )
@@ -11,6 +13,11 @@ type resourceDir struct{ owned.Place }
 func dirOf(dir string) resourceDir { return resourceDir{owned.PlaceOf(dir)} }
 
 func (p resourceDir) socket() string { return p.At("run", "s") }
+
+// snapshot returns the path of the server's RDB file.
+func (p resourceDir) snapshot(r record) string {
+	return filepath.Join(p.Data(), filepath.Base(r.fileName("dbfilename", dumpFile)))
+}
 
 // Owns reports whether dir is the directory of a resource of this driver.
 func Owns(dir string) bool { return stateFile.In(owned.PlaceOf(dir)) }
@@ -29,6 +36,16 @@ type record struct {
 	// Final is the position at which a primary shut down gracefully. It is stored because
 	// Redis resets its offset at a restart.
 	Final forestall.Position `json:"final,omitzero"`
+	// FinalLog is the end of the append-only files at that time. If they differ, Final does not apply.
+	FinalLog string `json:"final_log,omitempty"`
+	// Timeline is that of the last promotion, which the data may have lost. Ended is the extent of the
+	// data before that promotion.
+	Timeline uint32 `json:"timeline,omitempty"`
+	Ended    extent `json:"ended,omitzero"`
+	// Kept is the extent of the data that keepData last copied.
+	Kept *extent `json:"kept,omitempty"`
+	// Unused is true until a new server is first promoted or synchronized.
+	Unused bool `json:"unused,omitempty"`
 	// Saved is the position after a memory-only primary's last write, if it saved a
 	// snapshot with that write before it stopped.
 	Saved forestall.Position `json:"saved,omitzero"`

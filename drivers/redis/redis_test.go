@@ -334,9 +334,6 @@ func TestRejoinRefusesSourceWithOlderTimeline(t *testing.T) {
 	must(t, later.Address, "SET", "k", "later")
 	writer.Epoch = 2
 	b.Do(t, (*Driver).Restart, writer) // a mistaken task; the server has the data of epoch 1
-	writer.Epoch = 3
-	b.Do(t, (*Driver).Fence, writer)
-	b.Do(t, (*Driver).Restart, writer)
 	standby.Epoch, standby.Source = 3, at.Address
 	b.Do(t, (*Driver).Fence, standby)
 	standby.Source = ""

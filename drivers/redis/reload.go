@@ -100,6 +100,9 @@ func (d *Driver) Reload(ctx context.Context, ref drivers.Ref) ([]forestall.Pendi
 	if err != nil || len(pids) == 0 {
 		return nil, err
 	}
+	if r.Source != "" {
+		d.reconnect(ctx, ref, p, r)
+	}
 	for name, value := range spec.Settings {
 		if err := checkSetting(name, value); err != nil {
 			return nil, err

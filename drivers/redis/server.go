@@ -44,6 +44,8 @@ const (
 	// queryTimeout limits one status query, including the connection.
 	queryTimeout = time.Second
 	dumpFile     = "forestall.rdb"
+	appendDir    = "forestall-aof"
+	appendFile   = "forestall.aof"
 )
 
 // members returns all processes of the resource: servers that run in its data directory,
@@ -202,7 +204,7 @@ func configuration(ref drivers.Ref, p resourceDir, r record, drill bool) (string
 	set("supervised", "no")
 	set("set-proc-title", "no")
 	set("dir", strconv.Quote(p.Data()))
-	for _, file := range [][2]string{{"dbfilename", dumpFile}, {"appenddirname", "forestall-aof"}, {"appendfilename", "forestall.aof"}} {
+	for _, file := range [][2]string{{"dbfilename", dumpFile}, {"appenddirname", appendDir}, {"appendfilename", appendFile}} {
 		name := r.fileName(file[0], file[1])
 		if name != file[1] {
 			name = strconv.Quote(name)
@@ -416,7 +418,7 @@ func (d *Driver) awaitLoaded(ctx context.Context, ref drivers.Ref, p resourceDir
 		}
 		set, serr := p.members()
 		if serr == nil && len(set) == 0 {
-			return nil, fmt.Errorf("the server exited during startup; server log: %s", p.logSummary())
+			return nil, fmt.Errorf("%w; server log: %s", errExited, p.logSummary())
 		}
 		// A timeout can also mean that the server is loading, because it responds only between
 		// large chunks of data.
@@ -452,16 +454,6 @@ func (d *Driver) connectIfLoaded(ctx context.Context, ref drivers.Ref, p resourc
 		return nil, err
 	}
 	return c, nil
-}
-
-// queryLocal returns the replication state of the server in p, using a new connection.
-func queryLocal(ctx context.Context, ref drivers.Ref, p resourceDir) (state, error) {
-	c, err := connectLocal(ctx, ref, p)
-	if err != nil {
-		return state{}, err
-	}
-	defer c.Close()
-	return queryState(ctx, c)
 }
 
 // stop allows the server up to grace to shut down and send its remaining writes to its

@@ -80,7 +80,7 @@ func (in *inspection) checkUsers(ctx context.Context, model *resp.Conn) {
 		name := asText(item)
 		actual, want := asMap(in.query(ctx, in.server, "ACL", "GETUSER", name)), asMap(in.query(ctx, model, "ACL", "GETUSER", name))
 		flags := asList(actual["flags"])
-		if name == agentUser || !slices.Contains(flags, "on") {
+		if name == agentUser || strings.HasPrefix(name, replicationUser) || !slices.Contains(flags, "on") {
 			continue
 		}
 		in.found.Users[name] = adoptedUser{

@@ -82,7 +82,17 @@ func applyUsers(ctx context.Context, ref drivers.Ref, r record, c *resp.Conn, pr
 	if err != nil {
 		return err
 	}
-	commands := [][]string{{"CONFIG", "SET", "masteruser", adminUser, "masterauth", secret}}
+	s, err := queryState(ctx, c)
+	if err != nil {
+		return err
+	}
+	var commands [][]string
+	if s.login == adminUser || strings.HasPrefix(s.login, replicationUser) {
+		commands = append(commands, []string{"CONFIG", "SET", "masterauth", secret})
+	}
+	if s.writer && r.Writer {
+		commands = append(commands, setReplicationUser(replicationUser+s.run, secret))
+	}
 	for name, rules := range all {
 		commands = append(commands, append([]string{"ACL", "SETUSER", name, "reset"}, rules...))
 	}

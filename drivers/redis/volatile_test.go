@@ -105,4 +105,8 @@ func TestFailedSnapshotDoesNotPreventASwitchover(t *testing.T) {
 	noError(t, errors.Join(os.RemoveAll(dump), os.Mkdir(dump, 0o700)))
 	standby.Epoch, standby.MinPosition = 2, b.Do(t, (*Driver).Fence, writer).Position
 	must(t, b.Do(t, (*Driver).Activate, standby).Address, "SET", "k", "v")
+	if _, err := b.Try(t, (*Driver).Deprovision, standby); err == nil {
+		t.Error("the only copy was stopped without being saved")
+	}
+	noError(t, os.Remove(dump))
 }

@@ -1,0 +1,47 @@
+package redis
+
+import (
+	"io/fs"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// wantKept checks that the node keeps one snapshot for each value, which contains that value.
+func (g *replicated) wantKept(values ...string) {
+	g.t.Helper()
+	var snapshots []string
+	noError(g.t, filepath.WalkDir(filepath.Join(g.writer.Dir, "../_kept"), func(path string, _ fs.DirEntry, _ error) error {
+		if strings.HasSuffix(path, ".rdb") {
+			snapshots = append(snapshots, path)
+		}
+		return nil
+	}))
+	if len(snapshots) != len(values) {
+		g.t.Fatalf("kept %v, want %d snapshots", snapshots, len(values))
+	}
+	for i, value := range values {
+		wantReply(g.t, contentOf(g.t, snapshots[i]), value)
+	}
+}
+
+func TestFormerPrimaryKeepsItsUnreplicatedWrites(t *testing.T) {
+	g := newReplicated(t, nil)
+	crash(t, g.standby)
+	must(t, g.primary, "SET", "k", "not replicated")
+	g.writer.Epoch, g.standby.Epoch, g.writer.Source = 2, 2, g.replica
+	g.Do(t, (*Driver).Fence, g.writer)
+	g.Do(t, (*Driver).Activate, g.standby)
+	g.Do(t, (*Driver).Provision, g.writer)
+	g.wantValue(g.primary, "old")
+	g.wantKept("not replicated")
+}
+
+func TestRemovalKeepsDataThatIsOnlyInMemory(t *testing.T) {
+	g := newReplicated(t, map[string]string{"appendonly": "no"})
+	g.write("in memory")
+	g.writer.DiscardData, g.standby.DiscardData = true, false
+	g.Do(t, (*Driver).Deprovision, g.writer)
+	wantReply(t, g.Do(t, (*Driver).Deprovision, g.standby).Message, "kept in")
+	g.wantKept("in memory")
+}
