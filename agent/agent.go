@@ -153,6 +153,7 @@ type Agent struct {
 	selfFence   *selffence.Keeper
 	peerAddress string // advertised address of the peer API; empty if it is not served
 
+	granted       peers.Granted
 	gossiped      uplink.GossipedServers
 	usage         traffic.Usage
 	routeReports  traffic.Reporter

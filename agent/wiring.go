@@ -61,7 +61,7 @@ func (a *Agent) monitor(ctx context.Context, as assignment.Assigned) (forestall.
 func (a *Agent) peerConfig() peers.Config {
 	return peers.Config{
 		Node: a.cfg.Node, Cluster: a.node.Cluster, Keeper: a.keeper, Assignment: a.assignments.Current, Guardian: a.guardian,
-		Dial: a.parts.Dial, Log: a.log, Latest: a.latestCheck, InUse: a.usage.InUse, Metrics: a.parts.Metrics, History: a.histories.Offer,
+		Dial: a.parts.Dial, Log: a.log, Latest: a.latestCheck, InUse: a.usage.InUse, Metrics: a.parts.Metrics, History: a.histories.Offer, Granted: &a.granted,
 		// a.selfFence is not set yet, because it needs the peer client.
 		RecordRelease: func(node forestall.NodeID, session uint64) error { return a.selfFence.RecordRelease(node, session) },
 	}
@@ -83,6 +83,7 @@ func (a *Agent) newWatchers() *watch.Set {
 		Usable:         a.usable,
 		Watchable:      a.cfg.allowPolicy().Watchable,
 		CPUs:           a.evidence.CPUs,
+		Granted:        a.granted.Positions,
 		EvidenceTTL:    func() time.Duration { return a.assignments.Current().TTL() },
 		ReportFact:     a.sampler.ReportFact,
 		ResetDetectors: a.sampler.ResetDetectors,

@@ -96,7 +96,7 @@ func fromShadow(s *forestallpb.ShadowScore) *forestall.ShadowScore {
 func Observed(o forestall.Observed) *forestallpb.Observed {
 	return &forestallpb.Observed{
 		Resource: string(o.Resource), Running: o.Running, Pids: int32(o.PIDs), Address: o.Address, Epoch: o.Epoch,
-		Backup: BackupState(o.Backup), Progress: o.Progress, Fault: string(o.Fault), FaultWhy: o.FaultWhy,
+		Backup: BackupState(o.Backup), Granted: standbyPositions(o.Granted), Progress: o.Progress, Fault: string(o.Fault), FaultWhy: o.FaultWhy,
 		Ready: o.Ready, ReadyWhy: o.ReadyWhy, Version: o.Version, Data: data(o.Data), Glass: glass(o.Glass), Config: ConfigState(o.Config), Commits: o.Commits, Cpu: o.CPU, Cpus: o.CPUs, Vm: vmInfo(o.VM), Paused: string(o.Paused), Unreplayed: o.Unreplayed, DataSize: o.DataSize, DataEmpty: o.DataEmpty, At: Time(o.At),
 	}
 }
@@ -105,7 +105,7 @@ func Observed(o forestall.Observed) *forestallpb.Observed {
 func FromObserved(o *forestallpb.Observed) forestall.Observed {
 	return forestall.Observed{
 		Resource: forestall.ResourceID(o.GetResource()), Running: o.GetRunning(), PIDs: int(o.GetPids()), Address: o.GetAddress(),
-		Backup: fromBackupState(o.GetBackup()), Progress: o.GetProgress(), Fault: forestall.Fault(o.GetFault()), FaultWhy: o.GetFaultWhy(),
+		Backup: fromBackupState(o.GetBackup()), Granted: fromStandbyPositions(o.GetGranted()), Progress: o.GetProgress(), Fault: forestall.Fault(o.GetFault()), FaultWhy: o.GetFaultWhy(),
 		Epoch: o.GetEpoch(), Ready: o.GetReady(), ReadyWhy: o.GetReadyWhy(), Version: o.GetVersion(), Data: fromData(o.GetData()), Glass: fromGlass(o.GetGlass()), Config: fromConfigState(o.GetConfig()), Commits: o.GetCommits(), CPU: o.GetCpu(), CPUs: o.GetCpus(), VM: fromVMInfo(o.GetVm()), Paused: forestall.PauseCause(o.GetPaused()), Unreplayed: o.GetUnreplayed(), DataSize: o.GetDataSize(), DataEmpty: o.GetDataEmpty(), At: FromTime(o.GetAt()),
 	}
 }
@@ -347,7 +347,7 @@ func Resource(r forestall.Resource) *forestallpb.Resource {
 		ReadyAt: Time(r.ReadyAt), HealthSince: Time(r.HealthSince), PhaseSince: Time(r.PhaseSince), HoldDownUntil: Time(r.HoldDownUntil),
 		Flaps: int32(r.Flaps), Restarts: int32(r.Restarts), Reason: r.Reason, Code: string(r.Code), Index: r.Index, State: string(r.State()),
 		Fenceable: r.Fenceable, Joined: r.Joined, StaleSince: Time(r.StaleSince), Artifact: r.Artifact, Revision: int32(r.Revision), Vm: vmInfo(r.VM),
-		Standby: standbyOptions(r.Standby), Misplaced: r.Misplaced, Lagging: r.Lagging, Diverged: r.Diverged, Stopped: r.Stopped,
+		Standby: standbyOptions(r.Standby), Misplaced: r.Misplaced, Lagging: r.Lagging, Positions: standbyPositions(r.Positions), Diverged: r.Diverged, Stopped: r.Stopped,
 		Repair: repairFailure(r.Repair),
 	}
 }
@@ -362,7 +362,7 @@ func FromResource(r *forestallpb.Resource) forestall.Resource {
 		PhaseSince: FromTime(r.GetPhaseSince()), HoldDownUntil: FromTime(r.GetHoldDownUntil()), Flaps: int(r.GetFlaps()),
 		Restarts: int(r.GetRestarts()), Reason: r.GetReason(), Code: forestall.ReasonCode(r.GetCode()), Index: r.GetIndex(), Fenceable: r.GetFenceable(), Joined: r.GetJoined(),
 		StaleSince: FromTime(r.GetStaleSince()), Artifact: r.GetArtifact(), Revision: int(r.GetRevision()), VM: fromVMInfo(r.GetVm()),
-		Standby: fromStandbyOptions(r.GetStandby()), Misplaced: r.GetMisplaced(), Lagging: r.GetLagging(), Diverged: r.GetDiverged(), Stopped: r.GetStopped(),
+		Standby: fromStandbyOptions(r.GetStandby()), Misplaced: r.GetMisplaced(), Lagging: r.GetLagging(), Positions: fromStandbyPositions(r.GetPositions()), Diverged: r.GetDiverged(), Stopped: r.GetStopped(),
 		Repair: fromRepairFailure(r.GetRepair()),
 	}
 }

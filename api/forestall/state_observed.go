@@ -43,6 +43,9 @@ type Observed struct {
 	// Unreplayed is true if a standby may have more log on disk than it reports, because it is
 	// stopped, does not respond, or is replaying the log that it had when it started.
 	Unreplayed bool `json:"unreplayed,omitempty"`
+	// Granted has the Required and Primary positions that follow from the primary's last requests to
+	// this node for peer lease grants.
+	Granted StandbyPositions `json:"granted,omitzero"`
 	// DataSize is the number of bytes that a standby would copy from this primary. It is 0 if unknown.
 	DataSize int64 `json:"data_size,omitempty"`
 	// DataEmpty is true if the data directory of a process is known to be empty.

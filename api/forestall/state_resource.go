@@ -144,6 +144,8 @@ type Resource struct {
 	Misplaced bool `json:"misplaced,omitempty"`
 	// Lagging is true if it is a standby whose lag exceeds policy.on_failure.max_lag.
 	Lagging bool `json:"lagging,omitempty"`
+	// Positions is set for a standby of a database, from cluster feature version 8 on.
+	Positions StandbyPositions `json:"positions,omitzero"`
 	// Code classifies Reason.
 	Code ReasonCode `json:"code,omitempty"`
 	// Diverged is true if its data is from before a restore. It cannot be promoted until it has

@@ -9312,7 +9312,8 @@ type PromiseRequest struct {
 	Group         string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
 	Epoch         uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	Ttl           *durationpb.Duration   `protobuf:"bytes,3,opt,name=ttl,proto3" json:"ttl,omitempty"`
-	Round         uint64                 `protobuf:"varint,4,opt,name=round,proto3" json:"round,omitempty"` // random non-zero ID, used to release the grant
+	Round         uint64                 `protobuf:"varint,4,opt,name=round,proto3" json:"round,omitempty"`      // random non-zero ID, used to release the grant
+	Position      *Position              `protobuf:"bytes,5,opt,name=position,proto3" json:"position,omitempty"` // last known position of the writer, if it is a database
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9373,6 +9374,13 @@ func (x *PromiseRequest) GetRound() uint64 {
 		return x.Round
 	}
 	return 0
+}
+
+func (x *PromiseRequest) GetPosition() *Position {
+	if x != nil {
+		return x.Position
+	}
+	return nil
 }
 
 type PromiseResponse struct {
@@ -10506,12 +10514,13 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x11KeepLeasesRequest\x126\n" +
 	"\brenewals\x18\x01 \x03(\v2\x1a.forestall.v1.RenewRequestR\brenewals\"K\n" +
 	"\x12KeepLeasesResponse\x125\n" +
-	"\aresults\x18\x01 \x03(\v2\x1b.forestall.v1.RenewResponseR\aresults\"\x7f\n" +
+	"\aresults\x18\x01 \x03(\v2\x1b.forestall.v1.RenewResponseR\aresults\"\xb3\x01\n" +
 	"\x0ePromiseRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12+\n" +
 	"\x03ttl\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\x12\x14\n" +
-	"\x05round\x18\x04 \x01(\x04R\x05round\"\x11\n" +
+	"\x05round\x18\x04 \x01(\x04R\x05round\x122\n" +
+	"\bposition\x18\x05 \x01(\v2\x16.forestall.v1.PositionR\bposition\"\x11\n" +
 	"\x0fPromiseResponse\";\n" +
 	"\rAcquitRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x14\n" +
@@ -10971,132 +10980,133 @@ var file_forestall_v1_forestall_proto_depIdxs = []int32{
 	132, // 133: forestall.v1.KeepLeasesRequest.renewals:type_name -> forestall.v1.RenewRequest
 	133, // 134: forestall.v1.KeepLeasesResponse.results:type_name -> forestall.v1.RenewResponse
 	149, // 135: forestall.v1.PromiseRequest.ttl:type_name -> google.protobuf.Duration
-	149, // 136: forestall.v1.StandsResponse.left:type_name -> google.protobuf.Duration
-	9,   // 137: forestall.v1.ControlPlane.GetStatus:input_type -> forestall.v1.GetStatusRequest
-	12,  // 138: forestall.v1.ControlPlane.ListEnvironments:input_type -> forestall.v1.ListEnvironmentsRequest
-	14,  // 139: forestall.v1.ControlPlane.ApplyEnvironment:input_type -> forestall.v1.ApplyEnvironmentRequest
-	16,  // 140: forestall.v1.ControlPlane.DeleteEnvironment:input_type -> forestall.v1.DeleteEnvironmentRequest
-	18,  // 141: forestall.v1.ControlPlane.ListGroups:input_type -> forestall.v1.ListGroupsRequest
-	20,  // 142: forestall.v1.ControlPlane.GetGroup:input_type -> forestall.v1.GetGroupRequest
-	22,  // 143: forestall.v1.ControlPlane.ApplyGroup:input_type -> forestall.v1.ApplyGroupRequest
-	24,  // 144: forestall.v1.ControlPlane.DeleteGroup:input_type -> forestall.v1.DeleteGroupRequest
-	26,  // 145: forestall.v1.ControlPlane.StartOperation:input_type -> forestall.v1.StartOperationRequest
-	28,  // 146: forestall.v1.ControlPlane.ListOperations:input_type -> forestall.v1.ListOperationsRequest
-	30,  // 147: forestall.v1.ControlPlane.GetOperation:input_type -> forestall.v1.GetOperationRequest
-	32,  // 148: forestall.v1.ControlPlane.ApproveOperation:input_type -> forestall.v1.ApproveOperationRequest
-	34,  // 149: forestall.v1.ControlPlane.PauseOperation:input_type -> forestall.v1.PauseOperationRequest
-	36,  // 150: forestall.v1.ControlPlane.CancelOperation:input_type -> forestall.v1.CancelOperationRequest
-	38,  // 151: forestall.v1.ControlPlane.MarkOutcome:input_type -> forestall.v1.MarkOutcomeRequest
-	40,  // 152: forestall.v1.ControlPlane.ListModels:input_type -> forestall.v1.ListModelsRequest
-	42,  // 153: forestall.v1.ControlPlane.GetModel:input_type -> forestall.v1.GetModelRequest
-	44,  // 154: forestall.v1.ControlPlane.AddModel:input_type -> forestall.v1.AddModelRequest
-	46,  // 155: forestall.v1.ControlPlane.PromoteModel:input_type -> forestall.v1.PromoteModelRequest
-	48,  // 156: forestall.v1.ControlPlane.DemoteModel:input_type -> forestall.v1.DemoteModelRequest
-	50,  // 157: forestall.v1.ControlPlane.ListResources:input_type -> forestall.v1.ListResourcesRequest
-	52,  // 158: forestall.v1.ControlPlane.GetResource:input_type -> forestall.v1.GetResourceRequest
-	54,  // 159: forestall.v1.ControlPlane.ListNodes:input_type -> forestall.v1.ListNodesRequest
-	56,  // 160: forestall.v1.ControlPlane.GetNode:input_type -> forestall.v1.GetNodeRequest
-	58,  // 161: forestall.v1.ControlPlane.RemoveNode:input_type -> forestall.v1.RemoveNodeRequest
-	60,  // 162: forestall.v1.ControlPlane.PowerOnNode:input_type -> forestall.v1.PowerOnNodeRequest
-	62,  // 163: forestall.v1.ControlPlane.ListServers:input_type -> forestall.v1.ListServersRequest
-	64,  // 164: forestall.v1.ControlPlane.RemoveServer:input_type -> forestall.v1.RemoveServerRequest
-	66,  // 165: forestall.v1.ControlPlane.TransferLeadership:input_type -> forestall.v1.TransferLeadershipRequest
-	68,  // 166: forestall.v1.ControlPlane.RaiseFeatureVersion:input_type -> forestall.v1.RaiseFeatureVersionRequest
-	70,  // 167: forestall.v1.ControlPlane.Plan:input_type -> forestall.v1.PlanRequest
-	72,  // 168: forestall.v1.ControlPlane.Explain:input_type -> forestall.v1.ExplainRequest
-	74,  // 169: forestall.v1.ControlPlane.ListDecisions:input_type -> forestall.v1.ListDecisionsRequest
-	76,  // 170: forestall.v1.ControlPlane.ListHolds:input_type -> forestall.v1.ListHoldsRequest
-	78,  // 171: forestall.v1.ControlPlane.SetHold:input_type -> forestall.v1.SetHoldRequest
-	80,  // 172: forestall.v1.ControlPlane.LiftHold:input_type -> forestall.v1.LiftHoldRequest
-	82,  // 173: forestall.v1.ControlPlane.ClearStorm:input_type -> forestall.v1.ClearStormRequest
-	84,  // 174: forestall.v1.ControlPlane.CreateToken:input_type -> forestall.v1.CreateTokenRequest
-	86,  // 175: forestall.v1.ControlPlane.ListTokens:input_type -> forestall.v1.ListTokensRequest
-	88,  // 176: forestall.v1.ControlPlane.RevokeToken:input_type -> forestall.v1.RevokeTokenRequest
-	103, // 177: forestall.v1.ControlPlane.ListEvents:input_type -> forestall.v1.ListEventsRequest
-	90,  // 178: forestall.v1.ControlPlane.SaveSnapshot:input_type -> forestall.v1.SaveSnapshotRequest
-	92,  // 179: forestall.v1.ControlPlane.StageSnapshot:input_type -> forestall.v1.StageSnapshotRequest
-	94,  // 180: forestall.v1.ControlPlane.RestoreSnapshot:input_type -> forestall.v1.RestoreSnapshotRequest
-	98,  // 181: forestall.v1.ControlPlane.AcceptGroup:input_type -> forestall.v1.AcceptGroupRequest
-	101, // 182: forestall.v1.ControlPlane.WaiveNode:input_type -> forestall.v1.WaiveNodeRequest
-	105, // 183: forestall.v1.ControlPlane.Watch:input_type -> forestall.v1.WatchRequest
-	107, // 184: forestall.v1.Enrollment.Enroll:input_type -> forestall.v1.EnrollRequest
-	109, // 185: forestall.v1.AgentLink.Connect:input_type -> forestall.v1.ConnectRequest
-	132, // 186: forestall.v1.AgentLink.Renew:input_type -> forestall.v1.RenewRequest
-	134, // 187: forestall.v1.AgentLink.KeepLeases:input_type -> forestall.v1.KeepLeasesRequest
-	1,   // 188: forestall.v1.AgentLink.FetchHistory:input_type -> forestall.v1.FetchHistoryRequest
-	136, // 189: forestall.v1.AgentPeer.Promise:input_type -> forestall.v1.PromiseRequest
-	138, // 190: forestall.v1.AgentPeer.Acquit:input_type -> forestall.v1.AcquitRequest
-	142, // 191: forestall.v1.AgentPeer.Stands:input_type -> forestall.v1.StandsRequest
-	140, // 192: forestall.v1.AgentPeer.BreakGlass:input_type -> forestall.v1.BreakGlassRequest
-	7,   // 193: forestall.v1.AgentPeer.GetReplication:input_type -> forestall.v1.GetReplicationRequest
-	190, // 194: forestall.v1.AgentPeer.ReleaseWatchdog:input_type -> forestall.v1.ReleaseWatchdogRequest
-	5,   // 195: forestall.v1.AgentPeer.GetMetrics:input_type -> forestall.v1.GetMetricsRequest
-	3,   // 196: forestall.v1.AgentPeer.GetGroupHistory:input_type -> forestall.v1.GetGroupHistoryRequest
-	10,  // 197: forestall.v1.ControlPlane.GetStatus:output_type -> forestall.v1.GetStatusResponse
-	13,  // 198: forestall.v1.ControlPlane.ListEnvironments:output_type -> forestall.v1.ListEnvironmentsResponse
-	15,  // 199: forestall.v1.ControlPlane.ApplyEnvironment:output_type -> forestall.v1.ApplyEnvironmentResponse
-	17,  // 200: forestall.v1.ControlPlane.DeleteEnvironment:output_type -> forestall.v1.DeleteEnvironmentResponse
-	19,  // 201: forestall.v1.ControlPlane.ListGroups:output_type -> forestall.v1.ListGroupsResponse
-	21,  // 202: forestall.v1.ControlPlane.GetGroup:output_type -> forestall.v1.GetGroupResponse
-	23,  // 203: forestall.v1.ControlPlane.ApplyGroup:output_type -> forestall.v1.ApplyGroupResponse
-	25,  // 204: forestall.v1.ControlPlane.DeleteGroup:output_type -> forestall.v1.DeleteGroupResponse
-	27,  // 205: forestall.v1.ControlPlane.StartOperation:output_type -> forestall.v1.StartOperationResponse
-	29,  // 206: forestall.v1.ControlPlane.ListOperations:output_type -> forestall.v1.ListOperationsResponse
-	31,  // 207: forestall.v1.ControlPlane.GetOperation:output_type -> forestall.v1.GetOperationResponse
-	33,  // 208: forestall.v1.ControlPlane.ApproveOperation:output_type -> forestall.v1.ApproveOperationResponse
-	35,  // 209: forestall.v1.ControlPlane.PauseOperation:output_type -> forestall.v1.PauseOperationResponse
-	37,  // 210: forestall.v1.ControlPlane.CancelOperation:output_type -> forestall.v1.CancelOperationResponse
-	39,  // 211: forestall.v1.ControlPlane.MarkOutcome:output_type -> forestall.v1.MarkOutcomeResponse
-	41,  // 212: forestall.v1.ControlPlane.ListModels:output_type -> forestall.v1.ListModelsResponse
-	43,  // 213: forestall.v1.ControlPlane.GetModel:output_type -> forestall.v1.GetModelResponse
-	45,  // 214: forestall.v1.ControlPlane.AddModel:output_type -> forestall.v1.AddModelResponse
-	47,  // 215: forestall.v1.ControlPlane.PromoteModel:output_type -> forestall.v1.PromoteModelResponse
-	49,  // 216: forestall.v1.ControlPlane.DemoteModel:output_type -> forestall.v1.DemoteModelResponse
-	51,  // 217: forestall.v1.ControlPlane.ListResources:output_type -> forestall.v1.ListResourcesResponse
-	53,  // 218: forestall.v1.ControlPlane.GetResource:output_type -> forestall.v1.GetResourceResponse
-	55,  // 219: forestall.v1.ControlPlane.ListNodes:output_type -> forestall.v1.ListNodesResponse
-	57,  // 220: forestall.v1.ControlPlane.GetNode:output_type -> forestall.v1.GetNodeResponse
-	59,  // 221: forestall.v1.ControlPlane.RemoveNode:output_type -> forestall.v1.RemoveNodeResponse
-	61,  // 222: forestall.v1.ControlPlane.PowerOnNode:output_type -> forestall.v1.PowerOnNodeResponse
-	63,  // 223: forestall.v1.ControlPlane.ListServers:output_type -> forestall.v1.ListServersResponse
-	65,  // 224: forestall.v1.ControlPlane.RemoveServer:output_type -> forestall.v1.RemoveServerResponse
-	67,  // 225: forestall.v1.ControlPlane.TransferLeadership:output_type -> forestall.v1.TransferLeadershipResponse
-	69,  // 226: forestall.v1.ControlPlane.RaiseFeatureVersion:output_type -> forestall.v1.RaiseFeatureVersionResponse
-	71,  // 227: forestall.v1.ControlPlane.Plan:output_type -> forestall.v1.PlanResponse
-	73,  // 228: forestall.v1.ControlPlane.Explain:output_type -> forestall.v1.ExplainResponse
-	75,  // 229: forestall.v1.ControlPlane.ListDecisions:output_type -> forestall.v1.ListDecisionsResponse
-	77,  // 230: forestall.v1.ControlPlane.ListHolds:output_type -> forestall.v1.ListHoldsResponse
-	79,  // 231: forestall.v1.ControlPlane.SetHold:output_type -> forestall.v1.SetHoldResponse
-	81,  // 232: forestall.v1.ControlPlane.LiftHold:output_type -> forestall.v1.LiftHoldResponse
-	83,  // 233: forestall.v1.ControlPlane.ClearStorm:output_type -> forestall.v1.ClearStormResponse
-	85,  // 234: forestall.v1.ControlPlane.CreateToken:output_type -> forestall.v1.CreateTokenResponse
-	87,  // 235: forestall.v1.ControlPlane.ListTokens:output_type -> forestall.v1.ListTokensResponse
-	89,  // 236: forestall.v1.ControlPlane.RevokeToken:output_type -> forestall.v1.RevokeTokenResponse
-	104, // 237: forestall.v1.ControlPlane.ListEvents:output_type -> forestall.v1.ListEventsResponse
-	91,  // 238: forestall.v1.ControlPlane.SaveSnapshot:output_type -> forestall.v1.SaveSnapshotResponse
-	93,  // 239: forestall.v1.ControlPlane.StageSnapshot:output_type -> forestall.v1.StageSnapshotResponse
-	95,  // 240: forestall.v1.ControlPlane.RestoreSnapshot:output_type -> forestall.v1.RestoreSnapshotResponse
-	99,  // 241: forestall.v1.ControlPlane.AcceptGroup:output_type -> forestall.v1.AcceptGroupResponse
-	102, // 242: forestall.v1.ControlPlane.WaiveNode:output_type -> forestall.v1.WaiveNodeResponse
-	106, // 243: forestall.v1.ControlPlane.Watch:output_type -> forestall.v1.WatchResponse
-	108, // 244: forestall.v1.Enrollment.Enroll:output_type -> forestall.v1.EnrollResponse
-	117, // 245: forestall.v1.AgentLink.Connect:output_type -> forestall.v1.ConnectResponse
-	133, // 246: forestall.v1.AgentLink.Renew:output_type -> forestall.v1.RenewResponse
-	135, // 247: forestall.v1.AgentLink.KeepLeases:output_type -> forestall.v1.KeepLeasesResponse
-	2,   // 248: forestall.v1.AgentLink.FetchHistory:output_type -> forestall.v1.FetchHistoryResponse
-	137, // 249: forestall.v1.AgentPeer.Promise:output_type -> forestall.v1.PromiseResponse
-	139, // 250: forestall.v1.AgentPeer.Acquit:output_type -> forestall.v1.AcquitResponse
-	143, // 251: forestall.v1.AgentPeer.Stands:output_type -> forestall.v1.StandsResponse
-	141, // 252: forestall.v1.AgentPeer.BreakGlass:output_type -> forestall.v1.BreakGlassResponse
-	8,   // 253: forestall.v1.AgentPeer.GetReplication:output_type -> forestall.v1.GetReplicationResponse
-	191, // 254: forestall.v1.AgentPeer.ReleaseWatchdog:output_type -> forestall.v1.ReleaseWatchdogResponse
-	6,   // 255: forestall.v1.AgentPeer.GetMetrics:output_type -> forestall.v1.GetMetricsResponse
-	4,   // 256: forestall.v1.AgentPeer.GetGroupHistory:output_type -> forestall.v1.GetGroupHistoryResponse
-	197, // [197:257] is the sub-list for method output_type
-	137, // [137:197] is the sub-list for method input_type
-	137, // [137:137] is the sub-list for extension type_name
-	137, // [137:137] is the sub-list for extension extendee
-	0,   // [0:137] is the sub-list for field type_name
+	183, // 136: forestall.v1.PromiseRequest.position:type_name -> forestall.v1.Position
+	149, // 137: forestall.v1.StandsResponse.left:type_name -> google.protobuf.Duration
+	9,   // 138: forestall.v1.ControlPlane.GetStatus:input_type -> forestall.v1.GetStatusRequest
+	12,  // 139: forestall.v1.ControlPlane.ListEnvironments:input_type -> forestall.v1.ListEnvironmentsRequest
+	14,  // 140: forestall.v1.ControlPlane.ApplyEnvironment:input_type -> forestall.v1.ApplyEnvironmentRequest
+	16,  // 141: forestall.v1.ControlPlane.DeleteEnvironment:input_type -> forestall.v1.DeleteEnvironmentRequest
+	18,  // 142: forestall.v1.ControlPlane.ListGroups:input_type -> forestall.v1.ListGroupsRequest
+	20,  // 143: forestall.v1.ControlPlane.GetGroup:input_type -> forestall.v1.GetGroupRequest
+	22,  // 144: forestall.v1.ControlPlane.ApplyGroup:input_type -> forestall.v1.ApplyGroupRequest
+	24,  // 145: forestall.v1.ControlPlane.DeleteGroup:input_type -> forestall.v1.DeleteGroupRequest
+	26,  // 146: forestall.v1.ControlPlane.StartOperation:input_type -> forestall.v1.StartOperationRequest
+	28,  // 147: forestall.v1.ControlPlane.ListOperations:input_type -> forestall.v1.ListOperationsRequest
+	30,  // 148: forestall.v1.ControlPlane.GetOperation:input_type -> forestall.v1.GetOperationRequest
+	32,  // 149: forestall.v1.ControlPlane.ApproveOperation:input_type -> forestall.v1.ApproveOperationRequest
+	34,  // 150: forestall.v1.ControlPlane.PauseOperation:input_type -> forestall.v1.PauseOperationRequest
+	36,  // 151: forestall.v1.ControlPlane.CancelOperation:input_type -> forestall.v1.CancelOperationRequest
+	38,  // 152: forestall.v1.ControlPlane.MarkOutcome:input_type -> forestall.v1.MarkOutcomeRequest
+	40,  // 153: forestall.v1.ControlPlane.ListModels:input_type -> forestall.v1.ListModelsRequest
+	42,  // 154: forestall.v1.ControlPlane.GetModel:input_type -> forestall.v1.GetModelRequest
+	44,  // 155: forestall.v1.ControlPlane.AddModel:input_type -> forestall.v1.AddModelRequest
+	46,  // 156: forestall.v1.ControlPlane.PromoteModel:input_type -> forestall.v1.PromoteModelRequest
+	48,  // 157: forestall.v1.ControlPlane.DemoteModel:input_type -> forestall.v1.DemoteModelRequest
+	50,  // 158: forestall.v1.ControlPlane.ListResources:input_type -> forestall.v1.ListResourcesRequest
+	52,  // 159: forestall.v1.ControlPlane.GetResource:input_type -> forestall.v1.GetResourceRequest
+	54,  // 160: forestall.v1.ControlPlane.ListNodes:input_type -> forestall.v1.ListNodesRequest
+	56,  // 161: forestall.v1.ControlPlane.GetNode:input_type -> forestall.v1.GetNodeRequest
+	58,  // 162: forestall.v1.ControlPlane.RemoveNode:input_type -> forestall.v1.RemoveNodeRequest
+	60,  // 163: forestall.v1.ControlPlane.PowerOnNode:input_type -> forestall.v1.PowerOnNodeRequest
+	62,  // 164: forestall.v1.ControlPlane.ListServers:input_type -> forestall.v1.ListServersRequest
+	64,  // 165: forestall.v1.ControlPlane.RemoveServer:input_type -> forestall.v1.RemoveServerRequest
+	66,  // 166: forestall.v1.ControlPlane.TransferLeadership:input_type -> forestall.v1.TransferLeadershipRequest
+	68,  // 167: forestall.v1.ControlPlane.RaiseFeatureVersion:input_type -> forestall.v1.RaiseFeatureVersionRequest
+	70,  // 168: forestall.v1.ControlPlane.Plan:input_type -> forestall.v1.PlanRequest
+	72,  // 169: forestall.v1.ControlPlane.Explain:input_type -> forestall.v1.ExplainRequest
+	74,  // 170: forestall.v1.ControlPlane.ListDecisions:input_type -> forestall.v1.ListDecisionsRequest
+	76,  // 171: forestall.v1.ControlPlane.ListHolds:input_type -> forestall.v1.ListHoldsRequest
+	78,  // 172: forestall.v1.ControlPlane.SetHold:input_type -> forestall.v1.SetHoldRequest
+	80,  // 173: forestall.v1.ControlPlane.LiftHold:input_type -> forestall.v1.LiftHoldRequest
+	82,  // 174: forestall.v1.ControlPlane.ClearStorm:input_type -> forestall.v1.ClearStormRequest
+	84,  // 175: forestall.v1.ControlPlane.CreateToken:input_type -> forestall.v1.CreateTokenRequest
+	86,  // 176: forestall.v1.ControlPlane.ListTokens:input_type -> forestall.v1.ListTokensRequest
+	88,  // 177: forestall.v1.ControlPlane.RevokeToken:input_type -> forestall.v1.RevokeTokenRequest
+	103, // 178: forestall.v1.ControlPlane.ListEvents:input_type -> forestall.v1.ListEventsRequest
+	90,  // 179: forestall.v1.ControlPlane.SaveSnapshot:input_type -> forestall.v1.SaveSnapshotRequest
+	92,  // 180: forestall.v1.ControlPlane.StageSnapshot:input_type -> forestall.v1.StageSnapshotRequest
+	94,  // 181: forestall.v1.ControlPlane.RestoreSnapshot:input_type -> forestall.v1.RestoreSnapshotRequest
+	98,  // 182: forestall.v1.ControlPlane.AcceptGroup:input_type -> forestall.v1.AcceptGroupRequest
+	101, // 183: forestall.v1.ControlPlane.WaiveNode:input_type -> forestall.v1.WaiveNodeRequest
+	105, // 184: forestall.v1.ControlPlane.Watch:input_type -> forestall.v1.WatchRequest
+	107, // 185: forestall.v1.Enrollment.Enroll:input_type -> forestall.v1.EnrollRequest
+	109, // 186: forestall.v1.AgentLink.Connect:input_type -> forestall.v1.ConnectRequest
+	132, // 187: forestall.v1.AgentLink.Renew:input_type -> forestall.v1.RenewRequest
+	134, // 188: forestall.v1.AgentLink.KeepLeases:input_type -> forestall.v1.KeepLeasesRequest
+	1,   // 189: forestall.v1.AgentLink.FetchHistory:input_type -> forestall.v1.FetchHistoryRequest
+	136, // 190: forestall.v1.AgentPeer.Promise:input_type -> forestall.v1.PromiseRequest
+	138, // 191: forestall.v1.AgentPeer.Acquit:input_type -> forestall.v1.AcquitRequest
+	142, // 192: forestall.v1.AgentPeer.Stands:input_type -> forestall.v1.StandsRequest
+	140, // 193: forestall.v1.AgentPeer.BreakGlass:input_type -> forestall.v1.BreakGlassRequest
+	7,   // 194: forestall.v1.AgentPeer.GetReplication:input_type -> forestall.v1.GetReplicationRequest
+	190, // 195: forestall.v1.AgentPeer.ReleaseWatchdog:input_type -> forestall.v1.ReleaseWatchdogRequest
+	5,   // 196: forestall.v1.AgentPeer.GetMetrics:input_type -> forestall.v1.GetMetricsRequest
+	3,   // 197: forestall.v1.AgentPeer.GetGroupHistory:input_type -> forestall.v1.GetGroupHistoryRequest
+	10,  // 198: forestall.v1.ControlPlane.GetStatus:output_type -> forestall.v1.GetStatusResponse
+	13,  // 199: forestall.v1.ControlPlane.ListEnvironments:output_type -> forestall.v1.ListEnvironmentsResponse
+	15,  // 200: forestall.v1.ControlPlane.ApplyEnvironment:output_type -> forestall.v1.ApplyEnvironmentResponse
+	17,  // 201: forestall.v1.ControlPlane.DeleteEnvironment:output_type -> forestall.v1.DeleteEnvironmentResponse
+	19,  // 202: forestall.v1.ControlPlane.ListGroups:output_type -> forestall.v1.ListGroupsResponse
+	21,  // 203: forestall.v1.ControlPlane.GetGroup:output_type -> forestall.v1.GetGroupResponse
+	23,  // 204: forestall.v1.ControlPlane.ApplyGroup:output_type -> forestall.v1.ApplyGroupResponse
+	25,  // 205: forestall.v1.ControlPlane.DeleteGroup:output_type -> forestall.v1.DeleteGroupResponse
+	27,  // 206: forestall.v1.ControlPlane.StartOperation:output_type -> forestall.v1.StartOperationResponse
+	29,  // 207: forestall.v1.ControlPlane.ListOperations:output_type -> forestall.v1.ListOperationsResponse
+	31,  // 208: forestall.v1.ControlPlane.GetOperation:output_type -> forestall.v1.GetOperationResponse
+	33,  // 209: forestall.v1.ControlPlane.ApproveOperation:output_type -> forestall.v1.ApproveOperationResponse
+	35,  // 210: forestall.v1.ControlPlane.PauseOperation:output_type -> forestall.v1.PauseOperationResponse
+	37,  // 211: forestall.v1.ControlPlane.CancelOperation:output_type -> forestall.v1.CancelOperationResponse
+	39,  // 212: forestall.v1.ControlPlane.MarkOutcome:output_type -> forestall.v1.MarkOutcomeResponse
+	41,  // 213: forestall.v1.ControlPlane.ListModels:output_type -> forestall.v1.ListModelsResponse
+	43,  // 214: forestall.v1.ControlPlane.GetModel:output_type -> forestall.v1.GetModelResponse
+	45,  // 215: forestall.v1.ControlPlane.AddModel:output_type -> forestall.v1.AddModelResponse
+	47,  // 216: forestall.v1.ControlPlane.PromoteModel:output_type -> forestall.v1.PromoteModelResponse
+	49,  // 217: forestall.v1.ControlPlane.DemoteModel:output_type -> forestall.v1.DemoteModelResponse
+	51,  // 218: forestall.v1.ControlPlane.ListResources:output_type -> forestall.v1.ListResourcesResponse
+	53,  // 219: forestall.v1.ControlPlane.GetResource:output_type -> forestall.v1.GetResourceResponse
+	55,  // 220: forestall.v1.ControlPlane.ListNodes:output_type -> forestall.v1.ListNodesResponse
+	57,  // 221: forestall.v1.ControlPlane.GetNode:output_type -> forestall.v1.GetNodeResponse
+	59,  // 222: forestall.v1.ControlPlane.RemoveNode:output_type -> forestall.v1.RemoveNodeResponse
+	61,  // 223: forestall.v1.ControlPlane.PowerOnNode:output_type -> forestall.v1.PowerOnNodeResponse
+	63,  // 224: forestall.v1.ControlPlane.ListServers:output_type -> forestall.v1.ListServersResponse
+	65,  // 225: forestall.v1.ControlPlane.RemoveServer:output_type -> forestall.v1.RemoveServerResponse
+	67,  // 226: forestall.v1.ControlPlane.TransferLeadership:output_type -> forestall.v1.TransferLeadershipResponse
+	69,  // 227: forestall.v1.ControlPlane.RaiseFeatureVersion:output_type -> forestall.v1.RaiseFeatureVersionResponse
+	71,  // 228: forestall.v1.ControlPlane.Plan:output_type -> forestall.v1.PlanResponse
+	73,  // 229: forestall.v1.ControlPlane.Explain:output_type -> forestall.v1.ExplainResponse
+	75,  // 230: forestall.v1.ControlPlane.ListDecisions:output_type -> forestall.v1.ListDecisionsResponse
+	77,  // 231: forestall.v1.ControlPlane.ListHolds:output_type -> forestall.v1.ListHoldsResponse
+	79,  // 232: forestall.v1.ControlPlane.SetHold:output_type -> forestall.v1.SetHoldResponse
+	81,  // 233: forestall.v1.ControlPlane.LiftHold:output_type -> forestall.v1.LiftHoldResponse
+	83,  // 234: forestall.v1.ControlPlane.ClearStorm:output_type -> forestall.v1.ClearStormResponse
+	85,  // 235: forestall.v1.ControlPlane.CreateToken:output_type -> forestall.v1.CreateTokenResponse
+	87,  // 236: forestall.v1.ControlPlane.ListTokens:output_type -> forestall.v1.ListTokensResponse
+	89,  // 237: forestall.v1.ControlPlane.RevokeToken:output_type -> forestall.v1.RevokeTokenResponse
+	104, // 238: forestall.v1.ControlPlane.ListEvents:output_type -> forestall.v1.ListEventsResponse
+	91,  // 239: forestall.v1.ControlPlane.SaveSnapshot:output_type -> forestall.v1.SaveSnapshotResponse
+	93,  // 240: forestall.v1.ControlPlane.StageSnapshot:output_type -> forestall.v1.StageSnapshotResponse
+	95,  // 241: forestall.v1.ControlPlane.RestoreSnapshot:output_type -> forestall.v1.RestoreSnapshotResponse
+	99,  // 242: forestall.v1.ControlPlane.AcceptGroup:output_type -> forestall.v1.AcceptGroupResponse
+	102, // 243: forestall.v1.ControlPlane.WaiveNode:output_type -> forestall.v1.WaiveNodeResponse
+	106, // 244: forestall.v1.ControlPlane.Watch:output_type -> forestall.v1.WatchResponse
+	108, // 245: forestall.v1.Enrollment.Enroll:output_type -> forestall.v1.EnrollResponse
+	117, // 246: forestall.v1.AgentLink.Connect:output_type -> forestall.v1.ConnectResponse
+	133, // 247: forestall.v1.AgentLink.Renew:output_type -> forestall.v1.RenewResponse
+	135, // 248: forestall.v1.AgentLink.KeepLeases:output_type -> forestall.v1.KeepLeasesResponse
+	2,   // 249: forestall.v1.AgentLink.FetchHistory:output_type -> forestall.v1.FetchHistoryResponse
+	137, // 250: forestall.v1.AgentPeer.Promise:output_type -> forestall.v1.PromiseResponse
+	139, // 251: forestall.v1.AgentPeer.Acquit:output_type -> forestall.v1.AcquitResponse
+	143, // 252: forestall.v1.AgentPeer.Stands:output_type -> forestall.v1.StandsResponse
+	141, // 253: forestall.v1.AgentPeer.BreakGlass:output_type -> forestall.v1.BreakGlassResponse
+	8,   // 254: forestall.v1.AgentPeer.GetReplication:output_type -> forestall.v1.GetReplicationResponse
+	191, // 255: forestall.v1.AgentPeer.ReleaseWatchdog:output_type -> forestall.v1.ReleaseWatchdogResponse
+	6,   // 256: forestall.v1.AgentPeer.GetMetrics:output_type -> forestall.v1.GetMetricsResponse
+	4,   // 257: forestall.v1.AgentPeer.GetGroupHistory:output_type -> forestall.v1.GetGroupHistoryResponse
+	198, // [198:258] is the sub-list for method output_type
+	138, // [138:198] is the sub-list for method input_type
+	138, // [138:138] is the sub-list for extension type_name
+	138, // [138:138] is the sub-list for extension extendee
+	0,   // [0:138] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_forestall_proto_init() }

@@ -5432,16 +5432,17 @@ type Resource struct {
 	// that is not running. Only the leader reports it.
 	ConfigStatus string `protobuf:"bytes,91,opt,name=config_status,json=configStatus,proto3" json:"config_status,omitempty"`
 	// The changes that are pending a restart, or the reload error.
-	Config        *ConfigState    `protobuf:"bytes,92,opt,name=config,proto3" json:"config,omitempty"`
-	Vm            *VMInfo         `protobuf:"bytes,180,opt,name=vm,proto3" json:"vm,omitempty"` // set for a virtual machine
-	Standby       *StandbyOptions `protobuf:"bytes,340,opt,name=standby,proto3" json:"standby,omitempty"`
-	Misplaced     bool            `protobuf:"varint,341,opt,name=misplaced,proto3" json:"misplaced,omitempty"` // the spec's host selectors exclude its node
-	Lagging       bool            `protobuf:"varint,342,opt,name=lagging,proto3" json:"lagging,omitempty"`     // a standby whose lag exceeds policy.on_failure.max_lag
-	Diverged      bool            `protobuf:"varint,360,opt,name=diverged,proto3" json:"diverged,omitempty"`   // its data is from before a restore, so it cannot be promoted
-	Stopped       bool            `protobuf:"varint,390,opt,name=stopped,proto3" json:"stopped,omitempty"`     // because of the state or libvirt.state in its spec
-	Revision      int32           `protobuf:"varint,410,opt,name=revision,proto3" json:"revision,omitempty"`   // process configuration that it runs
-	Code          string          `protobuf:"bytes,420,opt,name=code,proto3" json:"code,omitempty"`            // classifies the reason: own-limit, or empty
-	Repair        *RepairFailure  `protobuf:"bytes,450,opt,name=repair,proto3" json:"repair,omitempty"`        // set from a failed rejoin until it is ready or active again
+	Config        *ConfigState      `protobuf:"bytes,92,opt,name=config,proto3" json:"config,omitempty"`
+	Vm            *VMInfo           `protobuf:"bytes,180,opt,name=vm,proto3" json:"vm,omitempty"` // set for a virtual machine
+	Standby       *StandbyOptions   `protobuf:"bytes,340,opt,name=standby,proto3" json:"standby,omitempty"`
+	Misplaced     bool              `protobuf:"varint,341,opt,name=misplaced,proto3" json:"misplaced,omitempty"` // the spec's host selectors exclude its node
+	Lagging       bool              `protobuf:"varint,342,opt,name=lagging,proto3" json:"lagging,omitempty"`     // a standby whose lag exceeds policy.on_failure.max_lag
+	Positions     *StandbyPositions `protobuf:"bytes,343,opt,name=positions,proto3" json:"positions,omitempty"`  // stored for a standby of a database
+	Diverged      bool              `protobuf:"varint,360,opt,name=diverged,proto3" json:"diverged,omitempty"`   // its data is from before a restore, so it cannot be promoted
+	Stopped       bool              `protobuf:"varint,390,opt,name=stopped,proto3" json:"stopped,omitempty"`     // because of the state or libvirt.state in its spec
+	Revision      int32             `protobuf:"varint,410,opt,name=revision,proto3" json:"revision,omitempty"`   // process configuration that it runs
+	Code          string            `protobuf:"bytes,420,opt,name=code,proto3" json:"code,omitempty"`            // classifies the reason: own-limit, or empty
+	Repair        *RepairFailure    `protobuf:"bytes,450,opt,name=repair,proto3" json:"repair,omitempty"`        // set from a failed rejoin until it is ready or active again
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5698,6 +5699,13 @@ func (x *Resource) GetLagging() bool {
 		return x.Lagging
 	}
 	return false
+}
+
+func (x *Resource) GetPositions() *StandbyPositions {
+	if x != nil {
+		return x.Positions
+	}
+	return nil
 }
 
 func (x *Resource) GetDiverged() bool {
@@ -6618,6 +6626,7 @@ type Observed struct {
 	Vm            *VMInfo                `protobuf:"bytes,180,opt,name=vm,proto3" json:"vm,omitempty"`                                 // set if it differs from that of the resource
 	Paused        string                 `protobuf:"bytes,181,opt,name=paused,proto3" json:"paused,omitempty"`                         // why a VM is paused: io-error or request; empty if it is not
 	Unreplayed    bool                   `protobuf:"varint,182,opt,name=unreplayed,proto3" json:"unreplayed,omitempty"`                // a standby may have more log on disk than it reports
+	Granted       *StandbyPositions      `protobuf:"bytes,183,opt,name=granted,proto3" json:"granted,omitempty"`                       // from the primary's last requests to this node for peer lease grants
 	DataSize      int64                  `protobuf:"varint,250,opt,name=data_size,json=dataSize,proto3" json:"data_size,omitempty"`    // bytes that a standby would copy from this primary; 0 if unknown
 	DataEmpty     bool                   `protobuf:"varint,410,opt,name=data_empty,json=dataEmpty,proto3" json:"data_empty,omitempty"` // the data directory of a process is known to be empty
 	Progress      bool                   `protobuf:"varint,13,opt,name=progress,proto3" json:"progress,omitempty"`                     // the resource has completed work since the previous status check
@@ -6782,6 +6791,13 @@ func (x *Observed) GetUnreplayed() bool {
 		return x.Unreplayed
 	}
 	return false
+}
+
+func (x *Observed) GetGranted() *StandbyPositions {
+	if x != nil {
+		return x.Granted
+	}
+	return nil
 }
 
 func (x *Observed) GetDataSize() int64 {
@@ -12144,6 +12160,75 @@ func (x *RestoreTarget) GetTimeline() int32 {
 	return 0
 }
 
+// The positions with which a standby is compared before its promotion.
+type StandbyPositions struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Required      *Position              `protobuf:"bytes,1,opt,name=required,proto3" json:"required,omitempty"`                        // lowest position at which an asynchronous standby is promoted automatically
+	Replayed      *Position              `protobuf:"bytes,2,opt,name=replayed,proto3" json:"replayed,omitempty"`                        // what the standby has replayed
+	Primary       *Position              `protobuf:"bytes,3,opt,name=primary,proto3" json:"primary,omitempty"`                          // last known position of the primary
+	OffsetSize    int64                  `protobuf:"varint,4,opt,name=offset_size,json=offsetSize,proto3" json:"offset_size,omitempty"` // estimated bytes per unit of an offset; 0 if offsets count bytes
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StandbyPositions) Reset() {
+	*x = StandbyPositions{}
+	mi := &file_forestall_v1_types_proto_msgTypes[122]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StandbyPositions) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StandbyPositions) ProtoMessage() {}
+
+func (x *StandbyPositions) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[122]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StandbyPositions.ProtoReflect.Descriptor instead.
+func (*StandbyPositions) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{122}
+}
+
+func (x *StandbyPositions) GetRequired() *Position {
+	if x != nil {
+		return x.Required
+	}
+	return nil
+}
+
+func (x *StandbyPositions) GetReplayed() *Position {
+	if x != nil {
+		return x.Replayed
+	}
+	return nil
+}
+
+func (x *StandbyPositions) GetPrimary() *Position {
+	if x != nil {
+		return x.Primary
+	}
+	return nil
+}
+
+func (x *StandbyPositions) GetOffsetSize() int64 {
+	if x != nil {
+		return x.OffsetSize
+	}
+	return 0
+}
+
 var File_forestall_v1_types_proto protoreflect.FileDescriptor
 
 const file_forestall_v1_types_proto_rawDesc = "" +
@@ -12729,7 +12814,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x06policy\x18\x02 \x01(\tR\x06policy\x12\x1c\n" +
 	"\tconfirmed\x18\x03 \x01(\x04R\tconfirmed\x12\x1b\n" +
 	"\tsite_only\x18\x04 \x01(\bR\bsiteOnly\x12!\n" +
-	"\fsuspended_at\x18\x05 \x01(\x04R\vsuspendedAt\"\x81\n" +
+	"\fsuspended_at\x18\x05 \x01(\x04R\vsuspendedAt\"\xc0\n" +
 	"\n" +
 	"\bResource\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
@@ -12766,7 +12851,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x02vm\x18\xb4\x01 \x01(\v2\x14.forestall.v1.VMInfoR\x02vm\x127\n" +
 	"\astandby\x18\xd4\x02 \x01(\v2\x1c.forestall.v1.StandbyOptionsR\astandby\x12\x1d\n" +
 	"\tmisplaced\x18\xd5\x02 \x01(\bR\tmisplaced\x12\x19\n" +
-	"\alagging\x18\xd6\x02 \x01(\bR\alagging\x12\x1b\n" +
+	"\alagging\x18\xd6\x02 \x01(\bR\alagging\x12=\n" +
+	"\tpositions\x18\xd7\x02 \x01(\v2\x1e.forestall.v1.StandbyPositionsR\tpositions\x12\x1b\n" +
 	"\bdiverged\x18\xe8\x02 \x01(\bR\bdiverged\x12\x19\n" +
 	"\astopped\x18\x86\x03 \x01(\bR\astopped\x12\x1b\n" +
 	"\brevision\x18\x9a\x03 \x01(\x05R\brevision\x12\x13\n" +
@@ -12850,7 +12936,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x06signal\x18\x01 \x01(\tR\x06signal\x12\x18\n" +
 	"\apercent\x18\x02 \x01(\x01R\apercent\x12\x14\n" +
 	"\x05cause\x18\x03 \x01(\tR\x05cause\x12\x16\n" +
-	"\x06reason\x18\x04 \x01(\tR\x06reason\"\xf0\x05\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\"\xab\x06\n" +
 	"\bObserved\x12\x1a\n" +
 	"\bresource\x18\x01 \x01(\tR\bresource\x12\x18\n" +
 	"\arunning\x18\x02 \x01(\tR\arunning\x12\x12\n" +
@@ -12872,7 +12958,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x06paused\x18\xb5\x01 \x01(\tR\x06paused\x12\x1f\n" +
 	"\n" +
 	"unreplayed\x18\xb6\x01 \x01(\bR\n" +
-	"unreplayed\x12\x1c\n" +
+	"unreplayed\x129\n" +
+	"\agranted\x18\xb7\x01 \x01(\v2\x1e.forestall.v1.StandbyPositionsR\agranted\x12\x1c\n" +
 	"\tdata_size\x18\xfa\x01 \x01(\x03R\bdataSize\x12\x1e\n" +
 	"\n" +
 	"data_empty\x18\x9a\x03 \x01(\bR\tdataEmpty\x12\x1a\n" +
@@ -13399,7 +13486,13 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x03lsn\x18\x02 \x01(\tR\x03lsn\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12\x16\n" +
 	"\x06backup\x18\x04 \x01(\tR\x06backup\x12\x1a\n" +
-	"\btimeline\x18\x05 \x01(\x05R\btimelineB0Z.github.com/forestall/forestall/api/forestallpbb\x06proto3"
+	"\btimeline\x18\x05 \x01(\x05R\btimeline\"\xcd\x01\n" +
+	"\x10StandbyPositions\x122\n" +
+	"\brequired\x18\x01 \x01(\v2\x16.forestall.v1.PositionR\brequired\x122\n" +
+	"\breplayed\x18\x02 \x01(\v2\x16.forestall.v1.PositionR\breplayed\x120\n" +
+	"\aprimary\x18\x03 \x01(\v2\x16.forestall.v1.PositionR\aprimary\x12\x1f\n" +
+	"\voffset_size\x18\x04 \x01(\x03R\n" +
+	"offsetSizeB0Z.github.com/forestall/forestall/api/forestallpbb\x06proto3"
 
 var (
 	file_forestall_v1_types_proto_rawDescOnce sync.Once
@@ -13413,7 +13506,7 @@ func file_forestall_v1_types_proto_rawDescGZIP() []byte {
 	return file_forestall_v1_types_proto_rawDescData
 }
 
-var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 135)
+var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 136)
 var file_forestall_v1_types_proto_goTypes = []any{
 	(*Environment)(nil),           // 0: forestall.v1.Environment
 	(*HostProvider)(nil),          // 1: forestall.v1.HostProvider
@@ -13537,37 +13630,38 @@ var file_forestall_v1_types_proto_goTypes = []any{
 	(*PgBackRestSpec)(nil),        // 119: forestall.v1.PgBackRestSpec
 	(*RestoreSpec)(nil),           // 120: forestall.v1.RestoreSpec
 	(*RestoreTarget)(nil),         // 121: forestall.v1.RestoreTarget
-	nil,                           // 122: forestall.v1.Node.LabelsEntry
-	nil,                           // 123: forestall.v1.MonitoringSignal.AttributesEntry
-	nil,                           // 124: forestall.v1.MonitoringAlert.LabelsEntry
-	nil,                           // 125: forestall.v1.ProcessSpec.EnvEntry
-	nil,                           // 126: forestall.v1.PostgresSpec.SettingsEntry
-	nil,                           // 127: forestall.v1.MySQLSpec.SettingsEntry
-	nil,                           // 128: forestall.v1.RedisSpec.SettingsEntry
-	nil,                           // 129: forestall.v1.ProbeSpec.OptionsEntry
-	nil,                           // 130: forestall.v1.HostSelector.LabelsEntry
-	nil,                           // 131: forestall.v1.Policy.AutonomyForEntry
-	nil,                           // 132: forestall.v1.DataState.FlushedEntry
-	nil,                           // 133: forestall.v1.Operation.WeightsEntry
-	nil,                           // 134: forestall.v1.LibvirtSpec.SizesEntry
-	(*durationpb.Duration)(nil),   // 135: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 136: google.protobuf.Timestamp
-	(*structpb.Struct)(nil),       // 137: google.protobuf.Struct
+	(*StandbyPositions)(nil),      // 122: forestall.v1.StandbyPositions
+	nil,                           // 123: forestall.v1.Node.LabelsEntry
+	nil,                           // 124: forestall.v1.MonitoringSignal.AttributesEntry
+	nil,                           // 125: forestall.v1.MonitoringAlert.LabelsEntry
+	nil,                           // 126: forestall.v1.ProcessSpec.EnvEntry
+	nil,                           // 127: forestall.v1.PostgresSpec.SettingsEntry
+	nil,                           // 128: forestall.v1.MySQLSpec.SettingsEntry
+	nil,                           // 129: forestall.v1.RedisSpec.SettingsEntry
+	nil,                           // 130: forestall.v1.ProbeSpec.OptionsEntry
+	nil,                           // 131: forestall.v1.HostSelector.LabelsEntry
+	nil,                           // 132: forestall.v1.Policy.AutonomyForEntry
+	nil,                           // 133: forestall.v1.DataState.FlushedEntry
+	nil,                           // 134: forestall.v1.Operation.WeightsEntry
+	nil,                           // 135: forestall.v1.LibvirtSpec.SizesEntry
+	(*durationpb.Duration)(nil),   // 136: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 137: google.protobuf.Timestamp
+	(*structpb.Struct)(nil),       // 138: google.protobuf.Struct
 }
 var file_forestall_v1_types_proto_depIdxs = []int32{
 	1,   // 0: forestall.v1.Environment.provider:type_name -> forestall.v1.HostProvider
 	2,   // 1: forestall.v1.HostProvider.sizes:type_name -> forestall.v1.HostSize
-	135, // 2: forestall.v1.HostProvider.join_timeout:type_name -> google.protobuf.Duration
-	135, // 3: forestall.v1.HostProvider.idle_timeout:type_name -> google.protobuf.Duration
+	136, // 2: forestall.v1.HostProvider.join_timeout:type_name -> google.protobuf.Duration
+	136, // 3: forestall.v1.HostProvider.idle_timeout:type_name -> google.protobuf.Duration
 	3,   // 4: forestall.v1.HostProvider.libvirt:type_name -> forestall.v1.LibvirtProvider
 	4,   // 5: forestall.v1.HostProvider.ec2:type_name -> forestall.v1.EC2Provider
-	136, // 6: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
-	136, // 7: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
+	137, // 6: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
+	137, // 7: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
 	91,  // 8: forestall.v1.Node.route_faults:type_name -> forestall.v1.RouteFault
 	58,  // 9: forestall.v1.Node.risk:type_name -> forestall.v1.NodeRisk
-	122, // 10: forestall.v1.Node.labels:type_name -> forestall.v1.Node.LabelsEntry
+	123, // 10: forestall.v1.Node.labels:type_name -> forestall.v1.Node.LabelsEntry
 	6,   // 11: forestall.v1.Node.usage:type_name -> forestall.v1.NodeUsage
-	135, // 12: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
+	136, // 12: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
 	12,  // 13: forestall.v1.GroupSpec.process:type_name -> forestall.v1.ProcessSpec
 	27,  // 14: forestall.v1.GroupSpec.metrics:type_name -> forestall.v1.MetricsSpec
 	8,   // 15: forestall.v1.GroupSpec.monitoring:type_name -> forestall.v1.MonitoringSpec
@@ -13584,85 +13678,85 @@ var file_forestall_v1_types_proto_depIdxs = []int32{
 	117, // 26: forestall.v1.GroupSpec.remedies:type_name -> forestall.v1.RemedySpec
 	34,  // 27: forestall.v1.GroupSpec.hosts:type_name -> forestall.v1.HostSelector
 	32,  // 28: forestall.v1.GroupSpec.role_checks:type_name -> forestall.v1.RoleChecksSpec
-	135, // 29: forestall.v1.GroupSpec.start_timeout:type_name -> google.protobuf.Duration
+	136, // 29: forestall.v1.GroupSpec.start_timeout:type_name -> google.protobuf.Duration
 	9,   // 30: forestall.v1.MonitoringSpec.signals:type_name -> forestall.v1.MonitoringSignal
 	10,  // 31: forestall.v1.MonitoringSpec.alerts:type_name -> forestall.v1.MonitoringAlert
-	123, // 32: forestall.v1.MonitoringSignal.attributes:type_name -> forestall.v1.MonitoringSignal.AttributesEntry
-	135, // 33: forestall.v1.MonitoringSignal.interval:type_name -> google.protobuf.Duration
-	135, // 34: forestall.v1.MonitoringSignal.max_age:type_name -> google.protobuf.Duration
-	124, // 35: forestall.v1.MonitoringAlert.labels:type_name -> forestall.v1.MonitoringAlert.LabelsEntry
-	135, // 36: forestall.v1.MonitoringAlert.max_age:type_name -> google.protobuf.Duration
-	125, // 37: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
+	124, // 32: forestall.v1.MonitoringSignal.attributes:type_name -> forestall.v1.MonitoringSignal.AttributesEntry
+	136, // 33: forestall.v1.MonitoringSignal.interval:type_name -> google.protobuf.Duration
+	136, // 34: forestall.v1.MonitoringSignal.max_age:type_name -> google.protobuf.Duration
+	125, // 35: forestall.v1.MonitoringAlert.labels:type_name -> forestall.v1.MonitoringAlert.LabelsEntry
+	136, // 36: forestall.v1.MonitoringAlert.max_age:type_name -> google.protobuf.Duration
+	126, // 37: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
 	25,  // 38: forestall.v1.ProcessSpec.limits:type_name -> forestall.v1.Limits
-	135, // 39: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
+	136, // 39: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
 	26,  // 40: forestall.v1.ProcessSpec.ready:type_name -> forestall.v1.HTTPCheck
 	26,  // 41: forestall.v1.ProcessSpec.drain:type_name -> forestall.v1.HTTPCheck
 	26,  // 42: forestall.v1.ProcessSpec.serve:type_name -> forestall.v1.HTTPCheck
-	126, // 43: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
-	135, // 44: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
-	135, // 45: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
+	127, // 43: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
+	136, // 44: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
+	136, // 45: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
 	14,  // 46: forestall.v1.PostgresSpec.adopt:type_name -> forestall.v1.AdoptSpec
 	14,  // 47: forestall.v1.PostgresSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
 	119, // 48: forestall.v1.PostgresSpec.pgbackrest:type_name -> forestall.v1.PgBackRestSpec
 	120, // 49: forestall.v1.PostgresSpec.restore:type_name -> forestall.v1.RestoreSpec
-	127, // 50: forestall.v1.MySQLSpec.settings:type_name -> forestall.v1.MySQLSpec.SettingsEntry
-	135, // 51: forestall.v1.MySQLSpec.drain_for:type_name -> google.protobuf.Duration
-	135, // 52: forestall.v1.MySQLSpec.stop_grace:type_name -> google.protobuf.Duration
+	128, // 50: forestall.v1.MySQLSpec.settings:type_name -> forestall.v1.MySQLSpec.SettingsEntry
+	136, // 51: forestall.v1.MySQLSpec.drain_for:type_name -> google.protobuf.Duration
+	136, // 52: forestall.v1.MySQLSpec.stop_grace:type_name -> google.protobuf.Duration
 	14,  // 53: forestall.v1.MySQLSpec.adopt:type_name -> forestall.v1.AdoptSpec
 	14,  // 54: forestall.v1.MySQLSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
-	128, // 55: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
-	135, // 56: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
+	129, // 55: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
+	136, // 56: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
 	24,  // 57: forestall.v1.RedisSpec.users:type_name -> forestall.v1.RedisUser
 	17,  // 58: forestall.v1.RedisSpec.tls:type_name -> forestall.v1.RedisTLS
 	18,  // 59: forestall.v1.RedisSpec.adopt:type_name -> forestall.v1.RedisAdoptSpec
 	18,  // 60: forestall.v1.RedisSpec.adopt_replicas:type_name -> forestall.v1.RedisAdoptSpec
 	20,  // 61: forestall.v1.ExternalSpec.endpoints:type_name -> forestall.v1.ExternalEndpoint
 	21,  // 62: forestall.v1.ExternalSpec.snmp:type_name -> forestall.v1.SNMPSpec
-	135, // 63: forestall.v1.SNMPSpec.interval:type_name -> google.protobuf.Duration
+	136, // 63: forestall.v1.SNMPSpec.interval:type_name -> google.protobuf.Duration
 	23,  // 64: forestall.v1.SystemdSpec.units:type_name -> forestall.v1.SystemdUnit
-	135, // 65: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
+	136, // 65: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
 	28,  // 66: forestall.v1.MetricsSpec.limits:type_name -> forestall.v1.MetricLimit
 	26,  // 67: forestall.v1.ProbeSpec.http:type_name -> forestall.v1.HTTPCheck
-	135, // 68: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
-	135, // 69: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
-	129, // 70: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
-	135, // 71: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
-	135, // 72: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
-	135, // 73: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
+	136, // 68: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
+	136, // 69: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
+	130, // 70: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
+	136, // 71: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
+	136, // 72: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
+	136, // 73: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
 	31,  // 74: forestall.v1.ListenSpec.read_only:type_name -> forestall.v1.ReadOnlySpec
-	135, // 75: forestall.v1.ReadOnlySpec.max_lag:type_name -> google.protobuf.Duration
+	136, // 75: forestall.v1.ReadOnlySpec.max_lag:type_name -> google.protobuf.Duration
 	36,  // 76: forestall.v1.StandbyRule.when:type_name -> forestall.v1.StandbyWhen
 	37,  // 77: forestall.v1.StandbyRule.minimum:type_name -> forestall.v1.StandbyMinimum
 	34,  // 78: forestall.v1.StandbyRule.hosts:type_name -> forestall.v1.HostSelector
-	135, // 79: forestall.v1.StandbyRule.delay:type_name -> google.protobuf.Duration
-	130, // 80: forestall.v1.HostSelector.labels:type_name -> forestall.v1.HostSelector.LabelsEntry
-	135, // 81: forestall.v1.StandbyOptions.delay:type_name -> google.protobuf.Duration
-	131, // 82: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
-	135, // 83: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
+	136, // 79: forestall.v1.StandbyRule.delay:type_name -> google.protobuf.Duration
+	131, // 80: forestall.v1.HostSelector.labels:type_name -> forestall.v1.HostSelector.LabelsEntry
+	136, // 81: forestall.v1.StandbyOptions.delay:type_name -> google.protobuf.Duration
+	132, // 82: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
+	136, // 83: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
 	39,  // 84: forestall.v1.Policy.suspicion:type_name -> forestall.v1.Suspicion
-	135, // 85: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
-	135, // 86: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
+	136, // 85: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
+	136, // 86: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
 	40,  // 87: forestall.v1.Policy.on_failure:type_name -> forestall.v1.OnFailure
 	41,  // 88: forestall.v1.Policy.canary:type_name -> forestall.v1.Canary
 	42,  // 89: forestall.v1.Policy.ramp:type_name -> forestall.v1.Ramp
-	135, // 90: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
-	135, // 91: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
+	136, // 90: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
+	136, // 91: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
 	43,  // 92: forestall.v1.Policy.failback:type_name -> forestall.v1.FailbackPolicy
-	135, // 93: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
+	136, // 93: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
 	44,  // 94: forestall.v1.Policy.benefit:type_name -> forestall.v1.Benefit
 	45,  // 95: forestall.v1.Policy.windows:type_name -> forestall.v1.Window
 	45,  // 96: forestall.v1.Policy.maintenance:type_name -> forestall.v1.Window
-	135, // 97: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
-	135, // 98: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
-	135, // 99: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
-	135, // 100: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
-	135, // 101: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
+	136, // 97: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
+	136, // 98: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
+	136, // 99: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
+	136, // 100: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
+	136, // 101: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
 	7,   // 102: forestall.v1.Group.spec:type_name -> forestall.v1.GroupSpec
-	136, // 103: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
-	136, // 104: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
-	136, // 105: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
+	137, // 103: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
+	137, // 104: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
+	137, // 105: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
 	87,  // 106: forestall.v1.Group.route:type_name -> forestall.v1.Route
-	136, // 107: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
+	137, // 107: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
 	53,  // 108: forestall.v1.Group.resources:type_name -> forestall.v1.Resource
 	57,  // 109: forestall.v1.Group.scores:type_name -> forestall.v1.FailureScore
 	91,  // 110: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
@@ -13677,145 +13771,150 @@ var file_forestall_v1_types_proto_depIdxs = []int32{
 	48,  // 119: forestall.v1.Group.reads:type_name -> forestall.v1.ReadEndpoint
 	72,  // 120: forestall.v1.Group.revisions:type_name -> forestall.v1.Revisions
 	47,  // 121: forestall.v1.Group.timing:type_name -> forestall.v1.Timing
-	135, // 122: forestall.v1.Group.tolerance:type_name -> google.protobuf.Duration
-	135, // 123: forestall.v1.Group.lease:type_name -> google.protobuf.Duration
-	135, // 124: forestall.v1.Timing.lease:type_name -> google.protobuf.Duration
-	135, // 125: forestall.v1.Timing.outstanding:type_name -> google.protobuf.Duration
-	136, // 126: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
+	136, // 122: forestall.v1.Group.tolerance:type_name -> google.protobuf.Duration
+	136, // 123: forestall.v1.Group.lease:type_name -> google.protobuf.Duration
+	136, // 124: forestall.v1.Timing.lease:type_name -> google.protobuf.Duration
+	136, // 125: forestall.v1.Timing.outstanding:type_name -> google.protobuf.Duration
+	137, // 126: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
 	50,  // 127: forestall.v1.Recovery.found:type_name -> forestall.v1.Found
 	53,  // 128: forestall.v1.Found.resource:type_name -> forestall.v1.Resource
 	67,  // 129: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
 	67,  // 130: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
-	136, // 131: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
-	136, // 132: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
-	136, // 133: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
-	136, // 134: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
-	136, // 135: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
-	136, // 136: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
+	137, // 131: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
+	137, // 132: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
+	137, // 133: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
+	137, // 134: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
+	137, // 135: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
+	137, // 136: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
 	104, // 137: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
 	105, // 138: forestall.v1.Resource.backup:type_name -> forestall.v1.BackupState
 	106, // 139: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
 	115, // 140: forestall.v1.Resource.vm:type_name -> forestall.v1.VMInfo
 	35,  // 141: forestall.v1.Resource.standby:type_name -> forestall.v1.StandbyOptions
-	54,  // 142: forestall.v1.Resource.repair:type_name -> forestall.v1.RepairFailure
-	136, // 143: forestall.v1.RepairFailure.at:type_name -> google.protobuf.Timestamp
-	56,  // 144: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
-	136, // 145: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
-	135, // 146: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
-	135, // 147: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
-	135, // 148: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
-	135, // 149: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
-	135, // 150: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
-	135, // 151: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
-	136, // 152: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
-	63,  // 153: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
-	56,  // 154: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
-	135, // 155: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
-	62,  // 156: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
-	63,  // 157: forestall.v1.NodeRisk.why:type_name -> forestall.v1.Contribution
-	58,  // 158: forestall.v1.HostReport.risk:type_name -> forestall.v1.NodeRisk
-	59,  // 159: forestall.v1.HostReport.watched:type_name -> forestall.v1.WatchedSeries
-	61,  // 160: forestall.v1.HostReport.watchdog:type_name -> forestall.v1.WatchdogCheck
-	136, // 161: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
-	66,  // 162: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
-	65,  // 163: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
-	106, // 164: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
-	115, // 165: forestall.v1.Observed.vm:type_name -> forestall.v1.VMInfo
-	105, // 166: forestall.v1.Observed.backup:type_name -> forestall.v1.BackupState
-	136, // 167: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
-	68,  // 168: forestall.v1.DataState.received:type_name -> forestall.v1.Position
-	68,  // 169: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
-	135, // 170: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
-	67,  // 171: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
-	132, // 172: forestall.v1.DataState.flushed:type_name -> forestall.v1.DataState.FlushedEntry
-	136, // 173: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
-	76,  // 174: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
-	87,  // 175: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
-	136, // 176: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
-	136, // 177: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
-	77,  // 178: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
-	133, // 179: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
-	68,  // 180: forestall.v1.Operation.final:type_name -> forestall.v1.Position
-	74,  // 181: forestall.v1.Operation.manual:type_name -> forestall.v1.ManualFailover
-	75,  // 182: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
-	135, // 183: forestall.v1.Operation.horizon:type_name -> google.protobuf.Duration
-	121, // 184: forestall.v1.Operation.target:type_name -> forestall.v1.RestoreTarget
-	70,  // 185: forestall.v1.Operation.progress:type_name -> forestall.v1.RolloutProgress
-	71,  // 186: forestall.v1.RolloutProgress.from:type_name -> forestall.v1.Version
-	71,  // 187: forestall.v1.RolloutProgress.to:type_name -> forestall.v1.Version
-	73,  // 188: forestall.v1.Revisions.earlier:type_name -> forestall.v1.Revision
-	7,   // 189: forestall.v1.Revision.spec:type_name -> forestall.v1.GroupSpec
-	135, // 190: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
-	135, // 191: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
-	45,  // 192: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
-	136, // 193: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
-	136, // 194: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
-	135, // 195: forestall.v1.StepRecord.paused:type_name -> google.protobuf.Duration
-	135, // 196: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
-	136, // 197: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
-	136, // 198: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
-	79,  // 199: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
-	137, // 200: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
-	77,  // 201: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
-	135, // 202: forestall.v1.Decision.horizon:type_name -> google.protobuf.Duration
-	136, // 203: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
-	136, // 204: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
-	136, // 205: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
-	136, // 206: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
-	136, // 207: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
-	83,  // 208: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
-	84,  // 209: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
-	84,  // 210: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
-	136, // 211: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
-	77,  // 212: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
-	135, // 213: forestall.v1.Alarm.horizon:type_name -> google.protobuf.Duration
-	136, // 214: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
-	136, // 215: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
-	30,  // 216: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
-	88,  // 217: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
-	136, // 218: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
-	92,  // 219: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
-	90,  // 220: forestall.v1.RouterStatus.reads:type_name -> forestall.v1.ReadStatus
-	93,  // 221: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
-	135, // 222: forestall.v1.EndpointStatus.longest_wait:type_name -> google.protobuf.Duration
-	135, // 223: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
-	95,  // 224: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
-	136, // 225: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
-	137, // 226: forestall.v1.Event.object:type_name -> google.protobuf.Struct
-	135, // 227: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
-	136, // 228: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	136, // 229: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	101, // 230: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
-	109, // 231: forestall.v1.JoinToken.scope:type_name -> forestall.v1.AccessScope
-	136, // 232: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
-	136, // 233: forestall.v1.Protection.checked_at:type_name -> google.protobuf.Timestamp
-	103, // 234: forestall.v1.Protection.environment:type_name -> forestall.v1.ProtectionLevel
-	136, // 235: forestall.v1.ProtectionLevel.checked_at:type_name -> google.protobuf.Timestamp
-	135, // 236: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
-	136, // 237: forestall.v1.BackupState.last_backup:type_name -> google.protobuf.Timestamp
-	136, // 238: forestall.v1.BackupState.due:type_name -> google.protobuf.Timestamp
-	136, // 239: forestall.v1.BackupState.last_archived:type_name -> google.protobuf.Timestamp
-	136, // 240: forestall.v1.BackupState.failing_since:type_name -> google.protobuf.Timestamp
-	107, // 241: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
-	110, // 242: forestall.v1.AccessScope.roles:type_name -> forestall.v1.RoleBinding
-	112, // 243: forestall.v1.LibvirtSpec.adopt:type_name -> forestall.v1.LibvirtAdopt
-	134, // 244: forestall.v1.LibvirtSpec.sizes:type_name -> forestall.v1.LibvirtSpec.SizesEntry
-	135, // 245: forestall.v1.LibvirtSpec.stop_grace:type_name -> google.protobuf.Duration
-	114, // 246: forestall.v1.LibvirtSpec.migration:type_name -> forestall.v1.MigrationSpec
-	135, // 247: forestall.v1.LibvirtSpec.reset_after:type_name -> google.protobuf.Duration
-	135, // 248: forestall.v1.MigrationSpec.timeout:type_name -> google.protobuf.Duration
-	135, // 249: forestall.v1.MigrationSpec.max_downtime:type_name -> google.protobuf.Duration
-	135, // 250: forestall.v1.RemedySpec.timeout:type_name -> google.protobuf.Duration
-	136, // 251: forestall.v1.RemedyAttempt.at:type_name -> google.protobuf.Timestamp
-	119, // 252: forestall.v1.RestoreSpec.from:type_name -> forestall.v1.PgBackRestSpec
-	121, // 253: forestall.v1.RestoreSpec.target:type_name -> forestall.v1.RestoreTarget
-	68,  // 254: forestall.v1.DataState.FlushedEntry.value:type_name -> forestall.v1.Position
-	113, // 255: forestall.v1.LibvirtSpec.SizesEntry.value:type_name -> forestall.v1.VMSize
-	256, // [256:256] is the sub-list for method output_type
-	256, // [256:256] is the sub-list for method input_type
-	256, // [256:256] is the sub-list for extension type_name
-	256, // [256:256] is the sub-list for extension extendee
-	0,   // [0:256] is the sub-list for field type_name
+	122, // 142: forestall.v1.Resource.positions:type_name -> forestall.v1.StandbyPositions
+	54,  // 143: forestall.v1.Resource.repair:type_name -> forestall.v1.RepairFailure
+	137, // 144: forestall.v1.RepairFailure.at:type_name -> google.protobuf.Timestamp
+	56,  // 145: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
+	137, // 146: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
+	136, // 147: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
+	136, // 148: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
+	136, // 149: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
+	136, // 150: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
+	136, // 151: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
+	136, // 152: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
+	137, // 153: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
+	63,  // 154: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
+	56,  // 155: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
+	136, // 156: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
+	62,  // 157: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
+	63,  // 158: forestall.v1.NodeRisk.why:type_name -> forestall.v1.Contribution
+	58,  // 159: forestall.v1.HostReport.risk:type_name -> forestall.v1.NodeRisk
+	59,  // 160: forestall.v1.HostReport.watched:type_name -> forestall.v1.WatchedSeries
+	61,  // 161: forestall.v1.HostReport.watchdog:type_name -> forestall.v1.WatchdogCheck
+	137, // 162: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
+	66,  // 163: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
+	65,  // 164: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
+	106, // 165: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
+	115, // 166: forestall.v1.Observed.vm:type_name -> forestall.v1.VMInfo
+	122, // 167: forestall.v1.Observed.granted:type_name -> forestall.v1.StandbyPositions
+	105, // 168: forestall.v1.Observed.backup:type_name -> forestall.v1.BackupState
+	137, // 169: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
+	68,  // 170: forestall.v1.DataState.received:type_name -> forestall.v1.Position
+	68,  // 171: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
+	136, // 172: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
+	67,  // 173: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
+	133, // 174: forestall.v1.DataState.flushed:type_name -> forestall.v1.DataState.FlushedEntry
+	137, // 175: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
+	76,  // 176: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
+	87,  // 177: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
+	137, // 178: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
+	137, // 179: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
+	77,  // 180: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
+	134, // 181: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
+	68,  // 182: forestall.v1.Operation.final:type_name -> forestall.v1.Position
+	74,  // 183: forestall.v1.Operation.manual:type_name -> forestall.v1.ManualFailover
+	75,  // 184: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
+	136, // 185: forestall.v1.Operation.horizon:type_name -> google.protobuf.Duration
+	121, // 186: forestall.v1.Operation.target:type_name -> forestall.v1.RestoreTarget
+	70,  // 187: forestall.v1.Operation.progress:type_name -> forestall.v1.RolloutProgress
+	71,  // 188: forestall.v1.RolloutProgress.from:type_name -> forestall.v1.Version
+	71,  // 189: forestall.v1.RolloutProgress.to:type_name -> forestall.v1.Version
+	73,  // 190: forestall.v1.Revisions.earlier:type_name -> forestall.v1.Revision
+	7,   // 191: forestall.v1.Revision.spec:type_name -> forestall.v1.GroupSpec
+	136, // 192: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
+	136, // 193: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
+	45,  // 194: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
+	137, // 195: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
+	137, // 196: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
+	136, // 197: forestall.v1.StepRecord.paused:type_name -> google.protobuf.Duration
+	136, // 198: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
+	137, // 199: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
+	137, // 200: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
+	79,  // 201: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
+	138, // 202: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
+	77,  // 203: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
+	136, // 204: forestall.v1.Decision.horizon:type_name -> google.protobuf.Duration
+	137, // 205: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
+	137, // 206: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
+	137, // 207: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
+	137, // 208: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
+	137, // 209: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
+	83,  // 210: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
+	84,  // 211: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
+	84,  // 212: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
+	137, // 213: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
+	77,  // 214: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
+	136, // 215: forestall.v1.Alarm.horizon:type_name -> google.protobuf.Duration
+	137, // 216: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
+	137, // 217: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
+	30,  // 218: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
+	88,  // 219: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
+	137, // 220: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
+	92,  // 221: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
+	90,  // 222: forestall.v1.RouterStatus.reads:type_name -> forestall.v1.ReadStatus
+	93,  // 223: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
+	136, // 224: forestall.v1.EndpointStatus.longest_wait:type_name -> google.protobuf.Duration
+	136, // 225: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
+	95,  // 226: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
+	137, // 227: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
+	138, // 228: forestall.v1.Event.object:type_name -> google.protobuf.Struct
+	136, // 229: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
+	137, // 230: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	137, // 231: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	101, // 232: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
+	109, // 233: forestall.v1.JoinToken.scope:type_name -> forestall.v1.AccessScope
+	137, // 234: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
+	137, // 235: forestall.v1.Protection.checked_at:type_name -> google.protobuf.Timestamp
+	103, // 236: forestall.v1.Protection.environment:type_name -> forestall.v1.ProtectionLevel
+	137, // 237: forestall.v1.ProtectionLevel.checked_at:type_name -> google.protobuf.Timestamp
+	136, // 238: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
+	137, // 239: forestall.v1.BackupState.last_backup:type_name -> google.protobuf.Timestamp
+	137, // 240: forestall.v1.BackupState.due:type_name -> google.protobuf.Timestamp
+	137, // 241: forestall.v1.BackupState.last_archived:type_name -> google.protobuf.Timestamp
+	137, // 242: forestall.v1.BackupState.failing_since:type_name -> google.protobuf.Timestamp
+	107, // 243: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
+	110, // 244: forestall.v1.AccessScope.roles:type_name -> forestall.v1.RoleBinding
+	112, // 245: forestall.v1.LibvirtSpec.adopt:type_name -> forestall.v1.LibvirtAdopt
+	135, // 246: forestall.v1.LibvirtSpec.sizes:type_name -> forestall.v1.LibvirtSpec.SizesEntry
+	136, // 247: forestall.v1.LibvirtSpec.stop_grace:type_name -> google.protobuf.Duration
+	114, // 248: forestall.v1.LibvirtSpec.migration:type_name -> forestall.v1.MigrationSpec
+	136, // 249: forestall.v1.LibvirtSpec.reset_after:type_name -> google.protobuf.Duration
+	136, // 250: forestall.v1.MigrationSpec.timeout:type_name -> google.protobuf.Duration
+	136, // 251: forestall.v1.MigrationSpec.max_downtime:type_name -> google.protobuf.Duration
+	136, // 252: forestall.v1.RemedySpec.timeout:type_name -> google.protobuf.Duration
+	137, // 253: forestall.v1.RemedyAttempt.at:type_name -> google.protobuf.Timestamp
+	119, // 254: forestall.v1.RestoreSpec.from:type_name -> forestall.v1.PgBackRestSpec
+	121, // 255: forestall.v1.RestoreSpec.target:type_name -> forestall.v1.RestoreTarget
+	68,  // 256: forestall.v1.StandbyPositions.required:type_name -> forestall.v1.Position
+	68,  // 257: forestall.v1.StandbyPositions.replayed:type_name -> forestall.v1.Position
+	68,  // 258: forestall.v1.StandbyPositions.primary:type_name -> forestall.v1.Position
+	68,  // 259: forestall.v1.DataState.FlushedEntry.value:type_name -> forestall.v1.Position
+	113, // 260: forestall.v1.LibvirtSpec.SizesEntry.value:type_name -> forestall.v1.VMSize
+	261, // [261:261] is the sub-list for method output_type
+	261, // [261:261] is the sub-list for method input_type
+	261, // [261:261] is the sub-list for extension type_name
+	261, // [261:261] is the sub-list for extension extendee
+	0,   // [0:261] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_types_proto_init() }
@@ -13832,7 +13931,7 @@ func file_forestall_v1_types_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forestall_v1_types_proto_rawDesc), len(file_forestall_v1_types_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   135,
+			NumMessages:   136,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

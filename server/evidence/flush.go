@@ -12,9 +12,7 @@ import (
 // standby making progress before it counts as stalled.
 const stalledAfter = 2 * time.Second
 
-// recentWrites is how far an unready standby may lag behind the primary's last report and
-// still count as caught up.
-const recentWrites = 10 * time.Second
+const recentWrites = forestall.RecentWrites
 
 // primaryReport is a replication position that a primary has reported, and the time of the
 // report.
@@ -39,8 +37,6 @@ type progress struct {
 	target  forestall.Position // the primary's position at Flush.At
 	lag     []lagSample
 
-	// replayed is the highest position that the standby has replayed since it last streamed and was ready.
-	replayed forestall.Position
 	// advancedAfter is the earliest time at which the last progress can have happened. After a gap in
 	// the standby's reports, that is long before Flush.At.
 	advancedAfter time.Time
@@ -56,17 +52,6 @@ func (s *Store) Flush(id forestall.ResourceID) Flush {
 	return Flush{}
 }
 
-// Replayed returns the highest position that a standby has replayed under the current primary, even if it
-// has stopped or lost data since. It is zero if that is unknown.
-func (s *Store) Replayed(id forestall.ResourceID) forestall.Position {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if g := s.groups[s.groupOf[id]]; g != nil {
-		return g.progress[id].replayed
-	}
-	return forestall.Position{}
-}
-
 // noteFlush updates the flush progress of a group from an accepted observation.
 func (g *group) noteFlush(o forestall.Observed) {
 	d := o.Data
@@ -76,7 +61,7 @@ func (g *group) noteFlush(o forestall.Observed) {
 			g.written, g.writtenAt, g.offsetSize = d.Received, o.At, d.OffsetSize
 			g.recent = append(g.recent, primaryReport{d.Received, o.At})
 			for o.At.Sub(g.recent[0].at) > recentWrites {
-				g.earlier, g.recent = g.recent[0].position, slices.Delete(g.recent, 0, 1)
+				g.recent = slices.Delete(g.recent, 0, 1)
 			}
 		}
 		return
@@ -88,11 +73,10 @@ func (g *group) noteFlush(o forestall.Observed) {
 	if !known {
 		p.At, p.target = o.At, g.written
 	}
-	streams := d != nil && d.Role == forestall.RoleStandby && d.Source != "" && g.former[d.Source] == ""
 	switch {
 	// A ready standby is within the lag limit, so any advance of its replication position counts
 	// as progress.
-	case streams && (!d.Received.Less(p.target) || known && o.Ready && p.highest.Less(d.Received)):
+	case g.streams(d) && (!d.Received.Less(p.target) || known && o.Ready && p.highest.Less(d.Received)):
 		p.Flush, p.target, p.advancedAfter = Flush{Flushing: true, At: o.At}, g.written, p.At
 	case d == nil && o.Running != "no": // it may still flush while it cannot be queried
 		p.Flushing = false
@@ -101,9 +85,6 @@ func (g *group) noteFlush(o forestall.Observed) {
 	}
 	if d != nil && p.highest.Less(d.Received) {
 		p.highest = d.Received
-	}
-	if d != nil && (p.replayed.Less(d.Replayed) || streams && o.Ready) {
-		p.replayed = d.Replayed
 	}
 	if d != nil {
 		p.lag = withLag(p.lag, forestall.DataState{Received: g.written, OffsetSize: g.offsetSize}, d.Received, o.At)
@@ -114,14 +95,14 @@ func (g *group) noteFlush(o forestall.Observed) {
 	g.progress[o.Resource] = p
 }
 
+// streams reports whether d is the state of a standby that is connected to the primary. d may be nil.
+func (g *group) streams(d *forestall.DataState) bool {
+	return d != nil && d.Role == forestall.RoleStandby && d.Source != "" && g.former[d.Source] == ""
+}
+
 // observeReplication adds a standby's flush progress to seen.
 func (g *group) observeReplication(r *resource, seen *scheduler.Observation, now time.Time) {
 	flush := g.progress[r.observed.Resource]
-	stopped := g.writtenAt.Sub(flush.advancedAfter) > recentWrites
-	seen.Behind = stopped && flush.highest.Known() && flush.highest.Less(g.earlier)
-	if d := r.observed.Data; d != nil {
-		seen.RolledBack = d.Received.Known() && d.Received.Less(flush.replayed)
-	}
 	if seen.Ready {
 		seen.Stalled = flush.Stalled
 		return

@@ -30,8 +30,8 @@ type group struct {
 	writtenAt  time.Time
 	confirmed  map[forestall.ResourceID]confirmation
 	recent     []primaryReport                   // of the last recentWrites before writtenAt, oldest first
-	earlier    forestall.Position                // the primary's last position before those
 	progress   map[forestall.ResourceID]progress // of the standbys, under this primary
+	positions  positions
 }
 
 // Tick updates resource ownership from state, drops deleted resources and scores the
@@ -134,6 +134,7 @@ func (s *Store) setMembers(id forestall.GroupID, members []forestall.Resource) {
 			delete(s.trails, old)
 			delete(g.progress, old)
 			delete(g.confirmed, old)
+			delete(g.positions.standbys, old)
 			delete(s.groupOf, old)
 		}
 	}
@@ -145,8 +146,8 @@ func (s *Store) setMembers(id forestall.GroupID, members []forestall.Resource) {
 	}
 	if g.primary != primary.ID {
 		g.primary, g.writtenAt, g.recent, g.progress, g.confirmed = primary.ID, time.Time{}, nil, nil, nil
-		g.earlier = forestall.Position{}
 	}
+	g.positions.track(primary, members)
 	for _, m := range members {
 		g.members, s.groupOf[m.ID] = append(g.members, m.ID), id
 		cascades := m.Role == forestall.RoleStandby && primary.ID != ""

@@ -28,6 +28,7 @@ func (s *Store) observe(g *group, id forestall.ResourceID, r *resource, seen *sc
 		seen.Unfenceable, seen.Mismatch = d.Unfenceable, d.Mismatch
 	}
 	g.observeReplication(r, seen, now)
+	s.comparePositions(g, id, r, seen, now)
 	if o := &r.observed; o.Running == "unknown" && now.Sub(o.At) <= TTL && len(seen.FailingFrom) == 0 {
 		seen.Inconclusive = "status check on " + string(r.owner) + ": " + o.ReadyWhy
 	}

@@ -143,6 +143,7 @@ func (in *intake) addObserved(o forestall.Observed) {
 		}
 		if g := in.groups[in.groupOf[o.Resource]]; g != nil {
 			g.noteFlush(o)
+			in.notePositions(g, o)
 		}
 		r.observed = o
 		r.noteReport(o.At)

@@ -216,6 +216,8 @@ func (t *tx) command(c Command) error {
 		return t.relocate(c)
 	case SetFenceable:
 		return t.setFenceable(c)
+	case SetPositions:
+		return t.setPositions(c)
 	case SetLagging:
 		return t.setLagging(c)
 	case NoteFollower:

@@ -383,6 +383,8 @@ func encodeCommand(c Command) (*wire.Command, error) {
 		w.Body = &wire.Command_SetWatchdog{SetWatchdog: text(c)}
 	case NoteLostCommits:
 		w.Body = &wire.Command_NoteLostCommits{NoteLostCommits: text(c)}
+	case SetPositions:
+		w.Body = &wire.Command_SetPositions{SetPositions: text(c)}
 	case SettleLease:
 		w.Body = &wire.Command_SettleLease{SettleLease: text(c)}
 	case SuspendFailsafe:
@@ -675,6 +677,8 @@ func decodeCommand(w *wire.Command) (Command, error) {
 		return decoded(c, err)
 	case *wire.Command_NoteLostCommits:
 		return decoded(decodeRecord[NoteLostCommits](b.NoteLostCommits))
+	case *wire.Command_SetPositions:
+		return decoded(decodeRecord[SetPositions](b.SetPositions))
 	case *wire.Command_SettleLease:
 		return decoded(decodeRecord[SettleLease](b.SettleLease))
 	case *wire.Command_SuspendFailsafe:

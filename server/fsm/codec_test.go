@@ -61,6 +61,7 @@ func everyCommand() []Command {
 		SetPeer{},
 		SetAddress{},
 		SetLagging{},
+		SetPositions{},
 		ConfirmMembers{},
 		NoteSnapshot{},
 		StageSnapshot{},

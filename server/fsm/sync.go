@@ -110,7 +110,7 @@ func (t *tx) resetSyncForNewWriter(r forestall.Resource) {
 func (t *tx) markOthersStale(writer forestall.Resource) {
 	for _, r := range t.ResourcesOf(writer.Group) {
 		if r.ID != writer.ID {
-			r.StaleSince, r.Index = t.now, t.index
+			r.StaleSince, r.Positions, r.Index = t.now, forestall.StandbyPositions{}, t.index
 			t.putResource(r)
 		}
 	}

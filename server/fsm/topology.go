@@ -30,6 +30,9 @@ func (s State) withTopology(r forestall.Resource) forestall.Resource {
 		r.Standby, r.Misplaced = g.Spec.RuleFor(n).Options(), !g.Spec.Selects(n)
 		r.Lagging = r.Lagging && g.Spec.Policy.OnFailure.MaxLag > 0 && !r.IsActive()
 	}
+	if r.Role != forestall.RoleStandby || r.Diverged {
+		r.Positions = forestall.StandbyPositions{}
+	}
 	return r
 }
 

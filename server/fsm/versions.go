@@ -296,6 +296,8 @@ var commandFeatures = []commandFeature{
 	field(ReasonCodes, func(c StartOperation) bool { return c.Operation.Move != "" }),
 	field(ReasonCodes, func(c AdvanceOperation) bool { return c.Paused != 0 }),
 
+	command[SetPositions](PositiveProof),
+
 	field(PositiveProof, func(c EndOperation) bool { return c.Cause != "" || c.Remedy != "" }),
 	field(PositiveProof, func(c ImportGroups) bool { return slices.ContainsFunc(c.Transfer.Resources, hasFailedRepair) }),
 	field(PositiveProof, func(c AssumeGroup) bool { return slices.ContainsFunc(c.State.Resources, hasFailedRepair) }),

@@ -8,13 +8,19 @@ import (
 
 // This file translates an operation's inputs for package facts.
 
+// evidence returns s.Evidence. For a caller that does not set it, it returns what the other fields show.
+func (s Observation) evidence() *facts.Observation {
+	if s.Evidence != nil {
+		return s.Evidence
+	}
+	return &facts.Observation{Running: s.Running, Ready: s.Ready, ReadOnly: s.Role == forestall.RoleStandby, RolledBack: s.rolledBack(), At: s.At}
+}
+
 func (r run) copyOf(res forestall.Resource) facts.Copy {
 	if res.ID == "" {
 		return facts.Copy{}
 	}
-	s := r.v.Seen[res.ID]
-	seen := facts.Observation{Running: s.Running, Ready: s.Ready, ReadOnly: s.Role == forestall.RoleStandby, RolledBack: s.rolledBack(), At: s.At}
-	return facts.CopyOf(&res, r.spec.Capabilities().HoldsData, &seen, r.now)
+	return facts.CopyOf(&res, r.spec.Capabilities().HoldsData, r.v.Seen[res.ID].evidence(), r.now)
 }
 
 func (r run) members() (all []facts.Copy) {
@@ -26,11 +32,15 @@ func (r run) members() (all []facts.Copy) {
 
 // loss returns what a promotion of m in place of the source would lose.
 func (r run) loss(m forestall.Resource) facts.Loss {
-	p := facts.Promotion{Can: new(r.spec.Capabilities()), Candidate: r.copyOf(m), Primary: r.copyOf(r.src), Members: r.members(), Held: r.g.Sync.Held}
-	if r.op.Final.Known() {
-		p.Move = &facts.Move{Source: r.op.Source, Destination: r.op.Destination, CleanStop: true}
+	rec := facts.RecordOf(r.s, r.g)
+	if rec.Move != nil && !rec.Move.CleanStop && facts.Unfenced(&r.dst) {
+		rec.Move.Destination = "" // m could only follow its fencing, and fenceSuccessor decides about its writes
 	}
-	return facts.LossOf(p)
+	var members []facts.Member
+	for _, res := range r.s.ResourcesOf(r.op.Group) {
+		members = append(members, facts.Member{Resource: &res, Seen: r.v.Seen[res.ID].evidence()})
+	}
+	return facts.LossOf(facts.PromotionOf(&r.spec, rec, members, m.ID, r.now))
 }
 
 // acceptedLoss returns the worst loss that an operator or the spec has accepted for the operation.

@@ -24,6 +24,7 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/routing"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/facts"
 )
 
 // View holds the leader's current observations, which are not replicated. A missing
@@ -80,6 +81,8 @@ type Contact struct {
 
 // Observation is the latest observation of a resource, mostly as reported by its own agent.
 type Observation struct {
+	// Evidence is the planner's observation, a scheduler.Observation. Conditions and losses follow from it.
+	Evidence *facts.Observation
 	// Failing is true if probes fail on the resource's own node and pass on none.
 	Failing bool
 	// Isolated is true if the resource works but no other node can reach it.

@@ -50,7 +50,7 @@ type CommonAssignment struct {
 
 // AssignedResource is a resource with the spec of its group.
 type AssignedResource struct {
-	// Resource has a zero Index, because a new index alone is not new work.
+	// Resource has a zero Index and no Positions, because their change is not new work.
 	Resource forestall.Resource
 	// Spec is the group's spec as stored, without defaults, and with the resource's revision.
 	Spec *forestall.GroupSpec

@@ -289,7 +289,7 @@ func (c cachedGroup) update(s fsm.State, g forestall.Group, resources []forestal
 
 // resource returns the cache entry for r, reusing the parts that are still valid.
 func (c cachedGroup) resource(r forestall.Resource, spec *forestall.GroupSpec, restart bool) (next cachedResource) {
-	r.Index = 0
+	r.Index, r.Positions = 0, forestall.StandbyPositions{}
 	for _, old := range c.resources {
 		if old.Resource.ID == r.ID && old.Resource.Node == r.Node && old.Resource.Environment == r.Environment {
 			next = old

@@ -37,3 +37,24 @@ func (l *Loop) recordLag(ctx context.Context, groups []forestall.GroupID, now ti
 	}
 	l.flush(ctx, &b)
 }
+
+// recordPositions commits the positions with which a later leader compares the standbys.
+func (l *Loop) recordPositions(ctx context.Context, groups []forestall.GroupID, now time.Time) {
+	s := l.cfg.State()
+	if !s.Has(fsm.PositiveProof) {
+		return
+	}
+	var b batch
+	for g := range s.GroupsIn(groups) {
+		can := g.Spec.Capabilities()
+		if !can.HoldsData || g.Recovery != nil {
+			continue
+		}
+		for _, r := range s.ResourcesOf(g.Spec.ID) {
+			if positions, due := l.cfg.Seen.PositionsToStore(r, can.Sync.Standbys > 0, now); due {
+				b.add(l.warn("replication positions not committed", "resource", r.ID), fsm.SetPositions{Resource: r.ID, Epoch: g.Epoch, Positions: positions})
+			}
+		}
+	}
+	l.flush(ctx, &b)
+}

@@ -146,6 +146,7 @@ func (l *Loop) reconcile(ctx context.Context, groups []forestall.GroupID, unchan
 		groups, l.probed = sorted(append(groups, unchanged.ids...)), unchanged.seen
 	}
 	l.recordLag(ctx, groups, now)
+	l.recordPositions(ctx, groups, now)
 	if len(active) > 0 || len(l.cfg.State().Storms()) > 0 {
 		view.Nodes = l.cfg.Seen.ViewNodes(now)
 		l.assess(ctx, view, active, now)

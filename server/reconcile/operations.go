@@ -202,15 +202,15 @@ func (l *Loop) observations(s fsm.State, group forestall.GroupID, tasks ...fores
 	v.Contact, v.Confirmed = map[forestall.NodeID]operation.Contact{}, map[forestall.ResourceID]time.Time{}
 	for _, r := range s.ResourcesOf(group) {
 		v.Contact[r.Node], v.Confirmed[r.ID] = l.contact(r.Node), l.cfg.Seen.Confirmed(r.ID)
-		o, ok := l.cfg.Seen.Observed(r.ID)
 		probed := l.probed[r.ID]
+		o, ok := l.cfg.Seen.Latest(r.ID, &probed, l.clock)
 		if probed.Unattended {
 			o, ok = forestall.Observed{Running: probed.Running, Ready: probed.Ready, Address: r.Address, At: probed.At}, true
 		}
 		if ok {
 			seen := toObservation(o)
 			seen.Failing = slices.Contains(probed.FailingFrom, r.Node) && len(probed.PassingFrom) == 0
-			seen.HadReplayed = l.cfg.Seen.Replayed(r.ID)
+			seen.Evidence, seen.HadReplayed = &probed, l.cfg.Seen.Replayed(r.ID)
 			seen.Isolated, seen.Paused, seen.Flush = probed.Isolated, probed.Paused, operation.Flush(l.cfg.Seen.Flush(r.ID))
 			remote := func(n forestall.NodeID) bool { return n != r.Node }
 			if seen.Reached = slices.ContainsFunc(probed.PassingFrom, remote); !seen.Reached && slices.ContainsFunc(probed.FailingFrom, remote) {

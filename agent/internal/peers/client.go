@@ -81,7 +81,10 @@ func (c *Client) Promise(ctx context.Context, m lease.Member, group forestall.Gr
 	if err != nil {
 		return err
 	}
-	_, err = conn.Promise(ctx, &forestallpb.PromiseRequest{Group: string(group), Epoch: epoch, Ttl: durationpb.New(ttl), Round: round})
+	at := c.cfg.primaryPosition(group)
+	_, err = conn.Promise(ctx, &forestallpb.PromiseRequest{
+		Group: string(group), Epoch: epoch, Ttl: durationpb.New(ttl), Round: round, Position: &forestallpb.Position{Timeline: at.Timeline, Offset: at.Offset},
+	})
 	return convert.FromError(err)
 }
 

@@ -42,6 +42,8 @@ type Config struct {
 	Metrics    prometheus.Gatherer
 	// Latest returns the latest status check of a local database, and its age.
 	Latest func(forestall.ResourceID) (forestall.Observed, time.Duration, error)
+	// Granted, if not nil, receives the positions that come with requests for peer lease grants.
+	Granted *Granted
 	// History returns this node's best metric history of a group.
 	History func(context.Context, *forestallpb.GetGroupHistoryRequest) (*forestallpb.GetGroupHistoryResponse, error)
 	// RecordRelease durably records the release of another node's watchdog session.

@@ -98,6 +98,7 @@ func (s *Server) Promise(ctx context.Context, r *forestallpb.PromiseRequest) (*f
 	if err != nil {
 		return nil, convert.Status(err).Err()
 	}
+	s.cfg.Granted.note(group, r.GetEpoch(), forestall.Position{Timeline: r.GetPosition().GetTimeline(), Offset: r.GetPosition().GetOffset()})
 	s.cfg.Log.Debug("granted a peer lease", "group", group, "peer", node, "epoch", r.GetEpoch())
 	return &forestallpb.PromiseResponse{}, nil
 }

@@ -219,6 +219,7 @@ type Command struct {
 	//	*Command_SuspendFailsafe
 	//	*Command_SettleLease
 	//	*Command_NoteLostCommits
+	//	*Command_SetPositions
 	//	*Command_PutHost
 	//	*Command_PutUsage
 	//	*Command_PutLedger
@@ -845,6 +846,15 @@ func (x *Command) GetNoteLostCommits() []byte {
 	return nil
 }
 
+func (x *Command) GetSetPositions() []byte {
+	if x != nil {
+		if x, ok := x.Body.(*Command_SetPositions); ok {
+			return x.SetPositions
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetPutHost() *PutHost {
 	if x != nil {
 		if x, ok := x.Body.(*Command_PutHost); ok {
@@ -1191,6 +1201,10 @@ type Command_NoteLostCommits struct {
 	NoteLostCommits []byte `protobuf:"bytes,421,opt,name=note_lost_commits,json=noteLostCommits,proto3,oneof"` // JSON
 }
 
+type Command_SetPositions struct {
+	SetPositions []byte `protobuf:"bytes,57,opt,name=set_positions,json=setPositions,proto3,oneof"` // JSON
+}
+
 type Command_PutHost struct {
 	PutHost *PutHost `protobuf:"bytes,200,opt,name=put_host,json=putHost,proto3,oneof"`
 }
@@ -1356,6 +1370,8 @@ func (*Command_SuspendFailsafe) isCommand_Body() {}
 func (*Command_SettleLease) isCommand_Body() {}
 
 func (*Command_NoteLostCommits) isCommand_Body() {}
+
+func (*Command_SetPositions) isCommand_Body() {}
 
 func (*Command_PutHost) isCommand_Body() {}
 
@@ -5360,7 +5376,7 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\aRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05actor\x18\x02 \x01(\tR\x05actor\x126\n" +
-	"\bcommands\x18\x03 \x03(\v2\x1a.forestall.wire.v1.CommandR\bcommands\"\xce\"\n" +
+	"\bcommands\x18\x03 \x03(\v2\x1a.forestall.wire.v1.CommandR\bcommands\"\xf5\"\n" +
 	"\aCommand\x12\x19\n" +
 	"\bmay_skip\x18\x01 \x01(\bR\amaySkip\x12C\n" +
 	"\finit_cluster\x18\n" +
@@ -5439,7 +5455,8 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\x0eforget_assumed\x18\xef\x01 \x01(\fH\x00R\rforgetAssumed\x12,\n" +
 	"\x10suspend_failsafe\x18\xb7\x01 \x01(\fH\x00R\x0fsuspendFailsafe\x12$\n" +
 	"\fsettle_lease\x18\xa4\x03 \x01(\fH\x00R\vsettleLease\x12-\n" +
-	"\x11note_lost_commits\x18\xa5\x03 \x01(\fH\x00R\x0fnoteLostCommits\x128\n" +
+	"\x11note_lost_commits\x18\xa5\x03 \x01(\fH\x00R\x0fnoteLostCommits\x12%\n" +
+	"\rset_positions\x189 \x01(\fH\x00R\fsetPositions\x128\n" +
 	"\bput_host\x18\xc8\x01 \x01(\v2\x1a.forestall.wire.v1.PutHostH\x00R\aputHost\x12;\n" +
 	"\tput_usage\x18\xc9\x01 \x01(\v2\x1b.forestall.wire.v1.PutUsageH\x00R\bputUsage\x12>\n" +
 	"\n" +
@@ -5966,6 +5983,7 @@ func file_wire_wire_proto_init() {
 		(*Command_SuspendFailsafe)(nil),
 		(*Command_SettleLease)(nil),
 		(*Command_NoteLostCommits)(nil),
+		(*Command_SetPositions)(nil),
 		(*Command_PutHost)(nil),
 		(*Command_PutUsage)(nil),
 		(*Command_PutLedger)(nil),

@@ -177,7 +177,7 @@ func (m mover) move(environments []forestall.EnvironmentID) (best option, why *r
 			first = cmp.Or(first, refused)
 			// Prefer the option that overrides the fewest guards. Options that may lose data keep
 			// their order by replication position, which matters more.
-			if refused == nil && (best.op.ID == "" || !a.AcceptDataLoss && next.overridden < best.overridden) {
+			if refused == nil && (best.op.ID == "" || !a.AcceptSpecLoss && next.overridden < best.overridden) {
 				best = next
 			}
 		}
@@ -212,7 +212,7 @@ func (m mover) moves(environments []forestall.EnvironmentID) [][]scheduler.Reque
 		a.Destination = r.ID
 		if lastResort := m.down && can.HoldsData && fsm.Promotable(r); eligible(r) || lastResort {
 			toStandby = append(toStandby, a)
-			if a.AcceptDataLoss = true; m.down && (m.job.Move.AcceptDataLoss || m.specAcceptsLoss(r)) {
+			if a.AcceptDataLoss, a.AcceptSpecLoss = m.job.Move.AcceptDataLoss, true; m.down && (a.AcceptDataLoss || eligible(r) && facts.AcceptedLoss(&m.g.Spec.Policy) > facts.LossNone) {
 				lossy = append(lossy, a)
 			}
 		}
@@ -234,13 +234,6 @@ func (m mover) moves(environments []forestall.EnvironmentID) [][]scheduler.Reque
 
 // eligible reports whether r could be promoted once the group's running operation has ended.
 func eligible(r forestall.Resource) bool { return facts.Eligibility(&r, r.Claim).OK }
-
-// specAcceptsLoss reports whether a failover to r risks only the loss that the spec accepts for an
-// automatic one.
-func (m mover) specAcceptsLoss(r forestall.Resource) bool {
-	loss := facts.LossOf(facts.Promotion{Can: new(m.g.Spec.Capabilities()), Candidate: m.copyOf(m.g, r), Primary: m.copyOf(m.g, m.source)})
-	return eligible(r) && loss.Kind == facts.LossRecent && loss.Kind <= facts.AcceptedLoss(&m.g.Spec.Policy)
-}
 
 func (in Input) copyOf(g forestall.Group, r forestall.Resource) facts.Copy {
 	return facts.CopyOf(&r, g.Spec.Capabilities().HoldsData, new(in.View.Seen[r.ID]), in.Now)
@@ -416,7 +409,7 @@ func (m mover) describe(next option) string {
 	}
 	if isMove(op.Kind) {
 		text := fmt.Sprintf("%s from %s to %s", verb[op.Kind], m.source.ID, to)
-		if fsm.AcceptsLoss(op) {
+		if fsm.AcceptsLoss(op) || op.Kind == forestall.Failover && facts.LeastLoss(new(m.g.Spec.Capabilities())) > facts.LossNone {
 			text += ", which may lose acknowledged writes"
 		}
 		return text

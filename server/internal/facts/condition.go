@@ -10,7 +10,8 @@ import (
 // Condition is the state of a resource according to current evidence. The zero value means that
 // nothing is known, which never means healthy.
 type Condition struct {
-	// Observed is true if its agent or a probe has reported recently. Otherwise only Silent is set.
+	// Observed is true if its agent or a probe has reported recently. Otherwise only Silent, Behind
+	// and RolledBack are set.
 	Observed bool
 	// Silent is true if its agent has not reported for the group's failure grace period.
 	Silent bool
@@ -72,7 +73,7 @@ func ConditionOf(r *forestall.Resource, holdsData bool, seen *Observation, now t
 		return Condition{}
 	}
 	if !Recent(seen.At, now) {
-		return Condition{Silent: seen.Silent}
+		return Condition{Silent: seen.Silent, Behind: seen.Behind, RolledBack: seen.RolledBack}
 	}
 	c := Condition{Observed: true, Silent: seen.Silent, Ready: seen.Ready, Process: processOf(r, holdsData, seen), Reach: reachOf(seen)}
 	if r.Role == forestall.RoleStandby {

@@ -48,7 +48,7 @@ type Loss struct {
 	Remedy string
 }
 
-// Promotion describes making Candidate the writer of a group in place of Primary.
+// Promotion describes making Candidate the writer of a group in place of Primary. See PromotionOf.
 type Promotion struct {
 	Can         *forestall.Capabilities
 	MultiWriter bool
@@ -119,7 +119,7 @@ func lossAfterMove(p Promotion) (l Loss, decided bool) {
 		}, true
 	case m.ID == move.Source:
 		return Loss{Why: string(m.ID) + " is the former primary and has all acknowledged writes"}, true
-	case m.ID == move.Destination && m.Phase != forestall.Steady:
+	case m.ID == move.Destination && m.Phase != forestall.Steady && m.Phase != forestall.Provisioning:
 		return Loss{Why: string(m.ID) + " passed the data checks when its promotion began"}, true
 	}
 	return Loss{}, false
@@ -164,10 +164,13 @@ func asynchronousLoss(p Promotion) Loss {
 		return Loss{Why: "the primary held its data only in memory, so the standbys have all that is left"}
 	case p.PrimaryOutdated && !slices.ContainsFunc(p.Members, unavailableStandby): // the failover promotes the standby with the most data
 		return Loss{Why: "the data of the primary is older than that of its standbys, so they have all that is left"}
-	case m.Behind && (p.Primary.Down() || !p.Primary.Runs()): // an isolated primary gets only the writes of its own probes
-		return Loss{Kind: LossUnbounded, Cause: Lagging, Why: string(m.ID) + " stopped replicating more than 10 s before the primary's last report", Remedy: "bring the primary back, so that a standby can catch up"}
 	case m.Lagging:
 		return Loss{Kind: LossUnbounded, Cause: Lagging, Why: "the lag of " + string(m.ID) + " exceeds policy.on_failure.max_lag", Remedy: "wait for a standby to catch up, or raise policy.on_failure.max_lag"}
+	case m.Behind:
+		return Loss{
+			Kind: LossUnbounded, Cause: Lagging, Why: string(m.ID) + " has stopped replicating, and may lack more than the primary's recent writes",
+			Remedy: "let it catch up with the primary; check both hosts and the network between them",
+		}
 	}
 	l := Loss{
 		Kind: LossRecent, Why: "replication is asynchronous, so writes that " + string(p.Candidate.ID) + " has not received would be lost",

@@ -84,8 +84,8 @@ type Observation struct {
 	Stalled bool `json:"stalled,omitempty"`
 	// CaughtUp is true if it is a standby that is not ready but lacks at most the primary's last 10 s of writes.
 	CaughtUp bool `json:"caught_up,omitempty"`
-	// Behind is true if it is a standby that made no progress in the 10 s before the primary's last
-	// report, and lacks earlier writes.
+	// Behind is true if it is a standby whose position does not prove that it lacks only recent writes.
+	// Like RolledBack, it follows from forestall.StandbyPositions.
 	Behind bool `json:"behind,omitempty"`
 	// RolledBack is true if it is a standby that has less data than it had replayed before.
 	RolledBack bool `json:"rolled_back,omitempty"`

@@ -256,6 +256,7 @@ func (c *Totals) GroupSnapshot(g forestall.Group, more ...forestall.EnvironmentI
 		in.Status.Adjusts = in.Status.RollsOut && c.State.Has(fsm.DeclaredInstances)
 	}
 	in.Status.FreshStart, in.Status.Worker = fsm.FreshStart(g.Spec), g.Spec.IsWorker()
+	in.Status.PrimaryOutdated = facts.RecordOf(c.State, g).PrimaryOutdated
 	if g.Recovery != nil {
 		in.Status.Recovery = g.Recovery.Cause
 	}

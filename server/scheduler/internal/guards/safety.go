@@ -99,6 +99,7 @@ func powerOffAdvice(k *situation.Group, m *situation.Member) string {
 // AcceptedLoss returns the worst loss that a failover may risk without --accept-data-loss.
 func AcceptedLoss(k *situation.Group) facts.LossKind {
 	switch {
+	case k.In.Asked != nil && k.In.Asked.AcceptSpecLoss:
 	case k.In.Asked != nil:
 		return facts.LossNone
 	case k.Autonomy(situation.Proposal{Kind: forestall.Failover}) != forestall.Auto: // an operator reviews it

@@ -36,19 +36,15 @@ func (k *Group) Exited(m *Member) bool { return k.Condition(m).Process == facts.
 
 // LossIfPromoted returns which acknowledged writes a promotion of m would lose.
 func (k *Group) LossIfPromoted(m *Member) facts.Loss {
-	p := facts.Promotion{
-		Can: &k.Can, MultiWriter: k.MultiWriter(), External: k.FollowsExternal(),
-		Candidate: k.copyOf(m), Primary: k.copyOf(k.Source), Held: k.In.Status.Held, Members: make([]facts.Copy, len(k.In.Members)),
-	}
-	restart := k.Attempt(forestall.Restart)
-	p.PrimaryOutdated = k.Failed() && restart.Code == forestall.ReasonOutdatedData && !restart.EndedAt.Before(k.Source.HealthSince)
-	for i := range k.In.Members {
-		p.Members[i] = k.copyOf(&k.In.Members[i])
-	}
+	rec := facts.Record{External: k.In.ExternalPrimary() != "", PrimaryOutdated: k.In.Status.PrimaryOutdated, Held: k.In.Status.Held}
 	if op := k.Interrupted(); op != nil {
-		p.Move = &facts.Move{Source: op.Source, Destination: op.Destination, CleanStop: op.CleanStop}
+		rec.Move = &facts.Move{Source: op.Source, Destination: op.Destination, CleanStop: op.CleanStop}
 	}
-	return facts.LossOf(p)
+	members := make([]facts.Member, len(k.In.Members))
+	for i := range members {
+		members[i] = facts.Member{Resource: &k.In.Members[i].Resource, Seen: k.In.Members[i].Seen}
+	}
+	return facts.LossOf(facts.PromotionOf(&k.In.Spec, rec, members, m.ID, k.In.Now))
 }
 
 // Fencing returns how the writer m can be fenced. If grants is nil, its peer lease grants are assumed

@@ -115,13 +115,15 @@ type Request struct {
 	PoweredOff     forestall.NodeID `json:"powered_off,omitempty"`
 	Node           forestall.NodeID `json:"node,omitempty"`   // destination of a VM
 	Signal         string           `json:"signal,omitempty"` // selects a remedy command
+	// AcceptSpecLoss lets a failover lose what the spec accepts for an automatic one, and no more.
+	AcceptSpecLoss bool `json:"accept_spec_loss,omitempty"`
 	// Progress holds the target of a rollout that covers the whole group.
 	Progress *forestall.RolloutProgress `json:"progress,omitempty"`
 }
 
 // Version identifies this planner. A stored decision can be re-run only by the version
 // that made it, so raise it with every change that can alter a decision or its text.
-const Version = "plan/25"
+const Version = "plan/26"
 
 // Snapshot is the planner's complete input for one group. It contains only integers,
 // strings, UTC times and the decimals of the spec as written, so its JSON encoding is
@@ -184,6 +186,9 @@ type Status struct {
 	NeedsRescue bool `json:"needs_rescue,omitempty"`
 
 	Worker bool `json:"worker,omitempty"` // see forestall.GroupSpec.IsWorker
+
+	// PrimaryOutdated is that of facts.Record.
+	PrimaryOutdated bool `json:"primary_outdated,omitempty"`
 
 	// Grants is like Federation.Grants for any group. It is set only for the protection status.
 	Grants *Grants `json:"-"`

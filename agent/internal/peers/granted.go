@@ -1,0 +1,61 @@
+package peers
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/forestall/forestall/api/forestall"
+)
+
+// Granted remembers the positions that primaries send with their requests for peer lease grants. No
+// leader receives their reports meanwhile, so the standbys' agents pass them on (docs/adr/0350).
+// The zero value is empty and safe for concurrent use.
+type Granted struct {
+	mu     sync.Mutex
+	groups map[forestall.GroupID][]grant // of the last forestall.RecentWrites, oldest first
+}
+
+type grant struct {
+	epoch    uint64
+	position forestall.Position
+	at       time.Time
+}
+
+func (g *Granted) note(group forestall.GroupID, epoch uint64, position forestall.Position) {
+	if g == nil || !position.Known() {
+		return
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.groups == nil {
+		g.groups = map[forestall.GroupID][]grant{}
+	}
+	recent := slices.DeleteFunc(g.groups[group], func(old grant) bool { return old.epoch != epoch || time.Since(old.at) > forestall.RecentWrites })
+	g.groups[group] = append(recent, grant{epoch, position, time.Now()})
+}
+
+// Positions returns forestall.Observed.Granted for a member of group. It forgets the grants from before epoch.
+func (g *Granted) Positions(group forestall.GroupID, epoch uint64) forestall.StandbyPositions {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	recent := g.groups[group]
+	if len(recent) == 0 || recent[0].epoch < epoch {
+		delete(g.groups, group)
+		return forestall.StandbyPositions{}
+	}
+	return forestall.StandbyPositions{Required: recent[0].position, Primary: recent[len(recent)-1].position}
+}
+
+// primaryPosition returns the last known position of the group's primary on this node, or zero.
+func (cfg Config) primaryPosition(group forestall.GroupID) forestall.Position {
+	resources := cfg.Assignment().Resources
+	for i := range resources {
+		if as := &resources[i]; as.Own && as.Resource.Group == group && cfg.Latest != nil {
+			if seen, _, err := cfg.Latest(as.Resource.ID); err == nil && seen.Data != nil && seen.Data.Role == forestall.RoleWriter {
+				return seen.Data.Received
+			}
+		}
+	}
+	return forestall.Position{}
+}

@@ -1,0 +1,142 @@
+package evidence
+
+import (
+	"iter"
+	"slices"
+	"testing"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/forestall/forestall/api/forestall"
+)
+
+// asyncPair is a database whose primary writes 100 bytes a second, and whose leader stores positions.
+type asyncPair struct {
+	state
+	t              *testing.T
+	leader         *Store
+	maxLag         forestall.Bytes
+	second, writes int
+	written, has   uint64
+	legacy         bool // the feature version stores no positions
+}
+
+type pairFault int
+
+const (
+	primarySilent pairFault = 1 << iota
+	primaryLost
+	primaryCutOff
+	standbySilent
+	standbyStalled
+)
+
+func newAsyncPair(t *testing.T) *asyncPair {
+	p := &asyncPair{t: t, state: state{resources: []forestall.Resource{
+		{ID: "shop-1", Group: "shop", Node: "east-1", Role: forestall.RoleWriter, Address: "10.0.0.1:5432"},
+		{ID: "shop-2", Group: "shop", Node: "west-1", Role: forestall.RoleStandby, Tier: forestall.Hot},
+	}}}
+	return p.elect().run(60, 0)
+}
+
+func (p *asyncPair) Groups() iter.Seq[forestall.Group] {
+	spec := forestall.GroupSpec{ID: "shop", Kind: forestall.Database, Driver: "postgres", Postgres: &forestall.PostgresSpec{}}
+	spec.Policy.OnFailure.MaxLag = p.maxLag
+	return slices.Values([]forestall.Group{{Spec: spec}})
+}
+
+func (p *asyncPair) elect() *asyncPair {
+	var err error
+	if p.leader, err = NewStore(prometheus.NewRegistry()); err != nil {
+		p.t.Fatal(err)
+	}
+	return p
+}
+
+func (p *asyncPair) run(seconds int, faults pairFault) *asyncPair {
+	for range seconds {
+		p.second++
+		now := at(p.second)
+		report := func(r forestall.Resource, offset uint64) {
+			position := forestall.Position{Timeline: 1, Offset: offset}
+			d := &forestall.DataState{Role: r.Role, Source: "10.0.0.1:5432", Received: position, Replayed: position}
+			p.leader.Report(r.Node, now, nil, []forestall.Observed{{Resource: r.ID, At: now, Running: "yes", Ready: true, Data: d}}, nil)
+		}
+		if p.leader.Tick(p, now); faults&primaryLost == 0 {
+			p.written += 100
+		}
+		if faults&(standbyStalled|primaryLost|primaryCutOff) == 0 {
+			p.has = p.written
+		}
+		if faults&primaryCutOff != 0 {
+			p.leader.resources["shop-1"].unreachableSince = now
+		}
+		if faults&(primarySilent|primaryLost) == 0 {
+			report(p.resources[0], p.written)
+		}
+		if faults&standbySilent == 0 {
+			report(p.resources[1], p.has)
+		}
+		p.leader.View(p, now)
+		if positions, due := p.leader.PositionsToStore(p.resources[1], false, now); due && !p.legacy {
+			p.resources[1].Positions, p.writes = positions, p.writes+1
+		}
+	}
+	return p
+}
+
+func TestComparisonOfPositionsSurvivesLeaderChangeAndFencing(t *testing.T) {
+	for name, c := range map[string]struct {
+		before             func(*asyncPair)
+		behind, rolledBack bool
+	}{
+		"current":              {before: func(*asyncPair) {}},
+		"briefly stalled":      {before: func(p *asyncPair) { p.run(8, standbyStalled) }},
+		"caught up again":      {before: func(p *asyncPair) { p.run(40, standbyStalled).run(1, 0) }},
+		"only its agent down":  {before: func(p *asyncPair) { p.run(40, standbySilent) }},
+		"primary just cut off": {before: func(p *asyncPair) { p.run(12, primaryCutOff) }},
+
+		"stalled":                   {before: func(p *asyncPair) { p.run(14, standbyStalled) }, behind: true},
+		"cut off":                   {before: func(p *asyncPair) { p.run(15, standbyStalled|standbySilent) }, behind: true},
+		"stalled after its agent":   {before: func(p *asyncPair) { p.run(40, standbySilent).run(15, standbyStalled|standbySilent) }, behind: true},
+		"stalled under two leaders": {before: func(p *asyncPair) { p.run(8, standbyStalled).elect().run(8, standbyStalled) }, behind: true},
+		"stalled unobserved":        {before: func(p *asyncPair) { p.run(40, standbyStalled|primarySilent).run(1, standbyStalled).run(3, primaryLost) }, behind: true},
+		"stalled before a cut":      {before: func(p *asyncPair) { p.run(40, standbyStalled).run(12, primaryCutOff) }, behind: true},
+		"primary long cut off":      {before: func(p *asyncPair) { p.run(60, primaryCutOff) }, behind: true},
+		"partly caught up":          {before: func(p *asyncPair) { p.run(60, standbyStalled); p.has += 3000 }, behind: true},
+		"above max_lag":             {before: func(p *asyncPair) { p.maxLag = 200; p.run(7, standbyStalled|standbySilent) }, behind: true},
+
+		"disk rolled back": {before: func(p *asyncPair) { p.run(4, standbyStalled|standbySilent); p.has -= 200 }, rolledBack: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			for _, event := range []string{"nothing", "leader change", "fencing"} {
+				p := newAsyncPair(t)
+				switch c.before(p); event {
+				case "leader change":
+					p.elect()
+				case "fencing":
+					p.resources[0].Role = forestall.RoleNone
+				}
+				if seen := p.run(5, primaryLost).leader.View(p, at(p.second)).Seen["shop-2"]; seen.Behind != c.behind || seen.RolledBack != c.rolledBack {
+					t.Errorf("after %s: behind %t, rolled back %t", event, seen.Behind, seen.RolledBack)
+				}
+			}
+		})
+	}
+}
+
+func TestHealthyGroupStoresPositionsRarely(t *testing.T) {
+	if p := newAsyncPair(t).elect().run(400, 0); p.writes != 2 {
+		t.Errorf("%d writes, want the first and one after five minutes", p.writes)
+	}
+}
+
+func TestNewLeaderWithoutStoredPositionsKeepsFailoverBlocked(t *testing.T) {
+	p := newAsyncPair(t)
+	p.legacy, p.resources[1].Positions = true, forestall.StandbyPositions{}
+	p.run(40, standbyStalled)
+	p.resources[0].Health, p.resources[0].HealthSince = forestall.HealthFailed, at(p.second)
+	if !p.elect().run(5, primaryLost).leader.View(p, at(p.second)).Seen["shop-2"].Behind {
+		t.Error("the standby counts as current")
+	}
+}

@@ -1,0 +1,41 @@
+package bubble
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/drivers/fake"
+)
+
+// The primary runs on peer lease grants, and is lost before any server returns.
+func TestFailoverAfterOutageOfAllServersNeedsCurrentStandby(t *testing.T) {
+	for _, stalled := range []bool{false, true} {
+		t.Run(fmt.Sprint("stalled=", stalled), func(t *testing.T) {
+			inThreeZones(t, func(z *threeZones) {
+				z.spec.Postgres.Sync, z.spec.Standbys = 0, z.spec.Standbys[:1]
+				z.spec.Policy.AutonomyFor = map[forestall.OperationKind]forestall.Autonomy{forestall.Failover: forestall.Auto}
+				z.Apply(z.spec)
+				z.awaitCopies("east-1", "west-1")
+				for _, s := range z.Servers {
+					z.Net.Isolate(string(s.ID))
+				}
+				z.world.Impair(func(_ forestall.GroupID, i fake.Instance) fake.Impairment {
+					return fake.Impairment{DiskStalled: stalled && i.Location == "west-1"}
+				})
+				if z.writeFor(25 * time.Second); time.Since(z.db().AcknowledgedAt) > 0 {
+					z.t.Fatal("the primary stopped without the servers")
+				}
+				z.alter(func() { z.named["east-1"].unpowered++ })
+				z.world.Impair(nil)
+				for _, s := range z.Servers {
+					z.Net.Rejoin(string(s.ID))
+				}
+				if z.writeFor(45 * time.Second); (z.db().Writer.Location == "west-1") == stalled {
+					z.t.Errorf("the writer is on %q", z.db().Writer.Location)
+				}
+			})
+		})
+	}
+}
