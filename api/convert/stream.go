@@ -256,7 +256,7 @@ func Task(t forestall.Task) *forestallpb.Task {
 		Id: string(t.ID), Node: string(t.Node), Verb: string(t.Verb), Group: string(t.Group), Resource: string(t.Resource), Epoch: t.Epoch,
 		Spec: t.Spec, Tier: string(t.Tier), Source: t.Source, Role: string(t.Role), Timeout: Duration(t.Timeout),
 		How: string(t.How), MinPosition: position(t.MinPosition), Sync: synchrony(t.Sync), Glass: t.Glass, From: t.From, Ask: t.Ask, Vm: vmTask(t.VM), Signal: t.Signal,
-		Target: RestoreTarget(t.Target), LogQuery: t.LogQuery,
+		Target: RestoreTarget(t.Target), LogQuery: t.LogQuery, DiscardData: t.DiscardData, KeptId: t.KeptID,
 	}
 }
 
@@ -268,7 +268,7 @@ func FromTask(t *forestallpb.Task) forestall.Task {
 		Spec: json.RawMessage(t.GetSpec()), Tier: forestall.Tier(t.GetTier()), Source: t.GetSource(), Role: forestall.Role(t.GetRole()),
 		Timeout: FromDuration(t.GetTimeout()), How: forestall.FenceMethod(t.GetHow()), MinPosition: fromPosition(t.GetMinPosition()),
 		Sync: fromSynchrony(t.GetSync()), Glass: t.GetGlass(), From: t.GetFrom(), Ask: t.GetAsk(), VM: fromVMTask(t.GetVm()), Signal: t.GetSignal(),
-		Target: FromRestoreTarget(t.GetTarget()), LogQuery: t.GetLogQuery(),
+		Target: FromRestoreTarget(t.GetTarget()), LogQuery: t.GetLogQuery(), DiscardData: t.GetDiscardData(), KeptID: t.GetKeptId(),
 	}
 }
 
@@ -348,7 +348,7 @@ func Resource(r forestall.Resource) *forestallpb.Resource {
 		Flaps: int32(r.Flaps), Restarts: int32(r.Restarts), Reason: r.Reason, Code: string(r.Code), Index: r.Index, State: string(r.State()),
 		Fenceable: r.Fenceable, Joined: r.Joined, StaleSince: Time(r.StaleSince), Artifact: r.Artifact, Revision: int32(r.Revision), Vm: vmInfo(r.VM),
 		Standby: standbyOptions(r.Standby), Misplaced: r.Misplaced, Lagging: r.Lagging, Positions: standbyPositions(r.Positions), Diverged: r.Diverged, Stopped: r.Stopped,
-		Repair: repairFailure(r.Repair),
+		Repair: repairFailure(r.Repair), Traffic: string(r.Traffic),
 	}
 }
 
@@ -363,6 +363,6 @@ func FromResource(r *forestallpb.Resource) forestall.Resource {
 		Restarts: int(r.GetRestarts()), Reason: r.GetReason(), Code: forestall.ReasonCode(r.GetCode()), Index: r.GetIndex(), Fenceable: r.GetFenceable(), Joined: r.GetJoined(),
 		StaleSince: FromTime(r.GetStaleSince()), Artifact: r.GetArtifact(), Revision: int(r.GetRevision()), VM: fromVMInfo(r.GetVm()),
 		Standby: fromStandbyOptions(r.GetStandby()), Misplaced: r.GetMisplaced(), Lagging: r.GetLagging(), Positions: fromStandbyPositions(r.GetPositions()), Diverged: r.GetDiverged(), Stopped: r.GetStopped(),
-		Repair: fromRepairFailure(r.GetRepair()),
+		Repair: fromRepairFailure(r.GetRepair()), Traffic: forestall.TrafficHistory(r.GetTraffic()),
 	}
 }

@@ -4,7 +4,7 @@ import "slices"
 
 // AgentFeatureVersion is the cluster feature version whose spec fields this release's agents
 // implement. Agents before version 6 report 0.
-const AgentFeatureVersion = 7
+const AgentFeatureVersion = 8
 
 // feature is a part of a group spec that earlier releases do not know.
 type feature struct {
@@ -64,6 +64,8 @@ var specFeatures = []feature{
 	{7, servers, "state", func(s GroupSpec) bool { return s.State != "" }},
 	{7, probers, "a list or range of HTTP status codes", GroupSpec.listsStatuses},
 	{7, servers, "HTTP/2, paths and redirects", inListen(func(l *ListenSpec) bool { return l.UnsupportedField(6) != "" })},
+
+	{8, servers, "scratch_data", func(s GroupSpec) bool { return s.ScratchData }},
 }
 
 func inListen(used func(*ListenSpec) bool) func(GroupSpec) bool {

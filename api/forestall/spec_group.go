@@ -58,6 +58,10 @@ type GroupSpec struct {
 	// State is running or stopped. A stopped service keeps its spec and its instances' data, and
 	// raises no alert. It applies to the drivers process and systemd. Default: running.
 	State string `json:"state,omitempty"`
+	// ScratchData permits deleting the files of an instance that is removed or replaced, such as
+	// a cache. Otherwise they are kept until you discard them. It applies to the drivers process
+	// and libvirt. Default: false.
+	ScratchData bool `json:"scratch_data,omitempty"`
 	// DependsOn lists the groups that must run in the same environment. They move first,
 	// and this group follows.
 	DependsOn []GroupID `json:"depends_on,omitempty"`

@@ -64,6 +64,9 @@ func (s GroupSpec) Validate() error {
 	s.validateProbes(f)
 	s.validateStatuses(f)
 	s.validateState(f)
+	if s.ScratchData && s.Process == nil && (s.Libvirt == nil || s.Libvirt.Image == "") {
+		f.add("scratch_data", true, "remove this field: it applies only to processes, and to VMs that are created from libvirt.image")
+	}
 	s.validateRemedies(f)
 	s.validateSecurityOptions(f)
 	if s.Listen != nil {

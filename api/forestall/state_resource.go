@@ -158,6 +158,8 @@ type Resource struct {
 	// Repair is set from a failed rejoin until the resource is ready or active again. It is stored
 	// from cluster feature version 8.
 	Repair RepairFailure `json:"repair,omitzero"`
+	// Traffic records whether its files may hold writes of clients.
+	Traffic TrafficHistory `json:"traffic,omitempty"`
 }
 
 // State returns the display state of r.

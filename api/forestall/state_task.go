@@ -73,6 +73,10 @@ type Task struct {
 	Target *RestoreTarget `json:"target,omitempty"`
 	// LogQuery is the JSON argument of VerbReadLogs.
 	LogQuery string `json:"log_query,omitempty"`
+	// DiscardData permits VerbDeprovision to delete the data. Otherwise the agent keeps any files.
+	DiscardData bool `json:"discard_data,omitempty"`
+	// KeptID is the argument of VerbDiscardKept.
+	KeptID string `json:"kept_id,omitempty"`
 }
 
 // TaskResult is the result of a task, or its progress while Done is false.

@@ -3860,6 +3860,126 @@ func (*PowerOnNodeResponse) Descriptor() ([]byte, []int) {
 	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{60}
 }
 
+type DiscardKeptFilesRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Node          string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
+	Reason        string                 `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
+	RequestId     string                 `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	ValidateOnly  bool                   `protobuf:"varint,5,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DiscardKeptFilesRequest) Reset() {
+	*x = DiscardKeptFilesRequest{}
+	mi := &file_forestall_v1_forestall_proto_msgTypes[61]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DiscardKeptFilesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DiscardKeptFilesRequest) ProtoMessage() {}
+
+func (x *DiscardKeptFilesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_forestall_proto_msgTypes[61]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DiscardKeptFilesRequest.ProtoReflect.Descriptor instead.
+func (*DiscardKeptFilesRequest) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{61}
+}
+
+func (x *DiscardKeptFilesRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *DiscardKeptFilesRequest) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *DiscardKeptFilesRequest) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *DiscardKeptFilesRequest) GetRequestId() string {
+	if x != nil {
+		return x.RequestId
+	}
+	return ""
+}
+
+func (x *DiscardKeptFilesRequest) GetValidateOnly() bool {
+	if x != nil {
+		return x.ValidateOnly
+	}
+	return false
+}
+
+type DiscardKeptFilesResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Files         *KeptFiles             `protobuf:"bytes,1,opt,name=files,proto3" json:"files,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DiscardKeptFilesResponse) Reset() {
+	*x = DiscardKeptFilesResponse{}
+	mi := &file_forestall_v1_forestall_proto_msgTypes[62]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DiscardKeptFilesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DiscardKeptFilesResponse) ProtoMessage() {}
+
+func (x *DiscardKeptFilesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_forestall_proto_msgTypes[62]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DiscardKeptFilesResponse.ProtoReflect.Descriptor instead.
+func (*DiscardKeptFilesResponse) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{62}
+}
+
+func (x *DiscardKeptFilesResponse) GetFiles() *KeptFiles {
+	if x != nil {
+		return x.Files
+	}
+	return nil
+}
+
 type ListServersRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -3868,7 +3988,7 @@ type ListServersRequest struct {
 
 func (x *ListServersRequest) Reset() {
 	*x = ListServersRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[61]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3880,7 +4000,7 @@ func (x *ListServersRequest) String() string {
 func (*ListServersRequest) ProtoMessage() {}
 
 func (x *ListServersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[61]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3893,7 +4013,7 @@ func (x *ListServersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServersRequest.ProtoReflect.Descriptor instead.
 func (*ListServersRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{61}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{63}
 }
 
 type ListServersResponse struct {
@@ -3905,7 +4025,7 @@ type ListServersResponse struct {
 
 func (x *ListServersResponse) Reset() {
 	*x = ListServersResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[62]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3917,7 +4037,7 @@ func (x *ListServersResponse) String() string {
 func (*ListServersResponse) ProtoMessage() {}
 
 func (x *ListServersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[62]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3930,7 +4050,7 @@ func (x *ListServersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServersResponse.ProtoReflect.Descriptor instead.
 func (*ListServersResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{62}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *ListServersResponse) GetServers() []*Server {
@@ -3950,7 +4070,7 @@ type RemoveServerRequest struct {
 
 func (x *RemoveServerRequest) Reset() {
 	*x = RemoveServerRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[63]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3962,7 +4082,7 @@ func (x *RemoveServerRequest) String() string {
 func (*RemoveServerRequest) ProtoMessage() {}
 
 func (x *RemoveServerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[63]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3975,7 +4095,7 @@ func (x *RemoveServerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveServerRequest.ProtoReflect.Descriptor instead.
 func (*RemoveServerRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{63}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *RemoveServerRequest) GetId() string {
@@ -4000,7 +4120,7 @@ type RemoveServerResponse struct {
 
 func (x *RemoveServerResponse) Reset() {
 	*x = RemoveServerResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[64]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4012,7 +4132,7 @@ func (x *RemoveServerResponse) String() string {
 func (*RemoveServerResponse) ProtoMessage() {}
 
 func (x *RemoveServerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[64]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4025,7 +4145,7 @@ func (x *RemoveServerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveServerResponse.ProtoReflect.Descriptor instead.
 func (*RemoveServerResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{64}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{66}
 }
 
 type TransferLeadershipRequest struct {
@@ -4038,7 +4158,7 @@ type TransferLeadershipRequest struct {
 
 func (x *TransferLeadershipRequest) Reset() {
 	*x = TransferLeadershipRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[65]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4050,7 +4170,7 @@ func (x *TransferLeadershipRequest) String() string {
 func (*TransferLeadershipRequest) ProtoMessage() {}
 
 func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[65]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4063,7 +4183,7 @@ func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{65}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *TransferLeadershipRequest) GetTo() string {
@@ -4089,7 +4209,7 @@ type TransferLeadershipResponse struct {
 
 func (x *TransferLeadershipResponse) Reset() {
 	*x = TransferLeadershipResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[66]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4101,7 +4221,7 @@ func (x *TransferLeadershipResponse) String() string {
 func (*TransferLeadershipResponse) ProtoMessage() {}
 
 func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[66]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4114,7 +4234,7 @@ func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{66}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *TransferLeadershipResponse) GetLeader() string {
@@ -4134,7 +4254,7 @@ type RaiseFeatureVersionRequest struct {
 
 func (x *RaiseFeatureVersionRequest) Reset() {
 	*x = RaiseFeatureVersionRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[67]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4146,7 +4266,7 @@ func (x *RaiseFeatureVersionRequest) String() string {
 func (*RaiseFeatureVersionRequest) ProtoMessage() {}
 
 func (x *RaiseFeatureVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[67]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4159,7 +4279,7 @@ func (x *RaiseFeatureVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaiseFeatureVersionRequest.ProtoReflect.Descriptor instead.
 func (*RaiseFeatureVersionRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{67}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *RaiseFeatureVersionRequest) GetReason() string {
@@ -4187,7 +4307,7 @@ type RaiseFeatureVersionResponse struct {
 
 func (x *RaiseFeatureVersionResponse) Reset() {
 	*x = RaiseFeatureVersionResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[68]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4199,7 +4319,7 @@ func (x *RaiseFeatureVersionResponse) String() string {
 func (*RaiseFeatureVersionResponse) ProtoMessage() {}
 
 func (x *RaiseFeatureVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[68]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4212,7 +4332,7 @@ func (x *RaiseFeatureVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaiseFeatureVersionResponse.ProtoReflect.Descriptor instead.
 func (*RaiseFeatureVersionResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{68}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *RaiseFeatureVersionResponse) GetFrom() uint32 {
@@ -4246,7 +4366,7 @@ type PlanRequest struct {
 
 func (x *PlanRequest) Reset() {
 	*x = PlanRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[69]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4258,7 +4378,7 @@ func (x *PlanRequest) String() string {
 func (*PlanRequest) ProtoMessage() {}
 
 func (x *PlanRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[69]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4271,7 +4391,7 @@ func (x *PlanRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanRequest.ProtoReflect.Descriptor instead.
 func (*PlanRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{69}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *PlanRequest) GetGroup() string {
@@ -4298,7 +4418,7 @@ type PlanResponse struct {
 
 func (x *PlanResponse) Reset() {
 	*x = PlanResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[70]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4310,7 +4430,7 @@ func (x *PlanResponse) String() string {
 func (*PlanResponse) ProtoMessage() {}
 
 func (x *PlanResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[70]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4323,7 +4443,7 @@ func (x *PlanResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanResponse.ProtoReflect.Descriptor instead.
 func (*PlanResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{70}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *PlanResponse) GetDecisions() []*Decision {
@@ -4349,7 +4469,7 @@ type ExplainRequest struct {
 
 func (x *ExplainRequest) Reset() {
 	*x = ExplainRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[71]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4361,7 +4481,7 @@ func (x *ExplainRequest) String() string {
 func (*ExplainRequest) ProtoMessage() {}
 
 func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[71]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4374,7 +4494,7 @@ func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{71}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ExplainRequest) GetSubject() string {
@@ -4401,7 +4521,7 @@ type ExplainResponse struct {
 
 func (x *ExplainResponse) Reset() {
 	*x = ExplainResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[72]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4413,7 +4533,7 @@ func (x *ExplainResponse) String() string {
 func (*ExplainResponse) ProtoMessage() {}
 
 func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[72]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4426,7 +4546,7 @@ func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainResponse.ProtoReflect.Descriptor instead.
 func (*ExplainResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{72}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ExplainResponse) GetDecision() *Decision {
@@ -4504,7 +4624,7 @@ type ListDecisionsRequest struct {
 
 func (x *ListDecisionsRequest) Reset() {
 	*x = ListDecisionsRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[73]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4516,7 +4636,7 @@ func (x *ListDecisionsRequest) String() string {
 func (*ListDecisionsRequest) ProtoMessage() {}
 
 func (x *ListDecisionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[73]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4529,7 +4649,7 @@ func (x *ListDecisionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDecisionsRequest.ProtoReflect.Descriptor instead.
 func (*ListDecisionsRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{73}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ListDecisionsRequest) GetGroup() string {
@@ -4571,7 +4691,7 @@ type ListDecisionsResponse struct {
 
 func (x *ListDecisionsResponse) Reset() {
 	*x = ListDecisionsResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[74]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4583,7 +4703,7 @@ func (x *ListDecisionsResponse) String() string {
 func (*ListDecisionsResponse) ProtoMessage() {}
 
 func (x *ListDecisionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[74]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4596,7 +4716,7 @@ func (x *ListDecisionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDecisionsResponse.ProtoReflect.Descriptor instead.
 func (*ListDecisionsResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{74}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ListDecisionsResponse) GetDecisions() []*Decision {
@@ -4629,7 +4749,7 @@ type ListHoldsRequest struct {
 
 func (x *ListHoldsRequest) Reset() {
 	*x = ListHoldsRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[75]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4641,7 +4761,7 @@ func (x *ListHoldsRequest) String() string {
 func (*ListHoldsRequest) ProtoMessage() {}
 
 func (x *ListHoldsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[75]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4654,7 +4774,7 @@ func (x *ListHoldsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListHoldsRequest.ProtoReflect.Descriptor instead.
 func (*ListHoldsRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{75}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *ListHoldsRequest) GetConsistency() string {
@@ -4675,7 +4795,7 @@ type ListHoldsResponse struct {
 
 func (x *ListHoldsResponse) Reset() {
 	*x = ListHoldsResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[76]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4687,7 +4807,7 @@ func (x *ListHoldsResponse) String() string {
 func (*ListHoldsResponse) ProtoMessage() {}
 
 func (x *ListHoldsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[76]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4700,7 +4820,7 @@ func (x *ListHoldsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListHoldsResponse.ProtoReflect.Descriptor instead.
 func (*ListHoldsResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{76}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *ListHoldsResponse) GetHolds() []*Hold {
@@ -4739,7 +4859,7 @@ type SetHoldRequest struct {
 
 func (x *SetHoldRequest) Reset() {
 	*x = SetHoldRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[77]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4751,7 +4871,7 @@ func (x *SetHoldRequest) String() string {
 func (*SetHoldRequest) ProtoMessage() {}
 
 func (x *SetHoldRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[77]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4764,7 +4884,7 @@ func (x *SetHoldRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetHoldRequest.ProtoReflect.Descriptor instead.
 func (*SetHoldRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{77}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *SetHoldRequest) GetMode() string {
@@ -4825,7 +4945,7 @@ type SetHoldResponse struct {
 
 func (x *SetHoldResponse) Reset() {
 	*x = SetHoldResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[78]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4837,7 +4957,7 @@ func (x *SetHoldResponse) String() string {
 func (*SetHoldResponse) ProtoMessage() {}
 
 func (x *SetHoldResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[78]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4850,7 +4970,7 @@ func (x *SetHoldResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetHoldResponse.ProtoReflect.Descriptor instead.
 func (*SetHoldResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{78}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *SetHoldResponse) GetHold() *Hold {
@@ -4873,7 +4993,7 @@ type LiftHoldRequest struct {
 
 func (x *LiftHoldRequest) Reset() {
 	*x = LiftHoldRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[79]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4885,7 +5005,7 @@ func (x *LiftHoldRequest) String() string {
 func (*LiftHoldRequest) ProtoMessage() {}
 
 func (x *LiftHoldRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[79]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4898,7 +5018,7 @@ func (x *LiftHoldRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LiftHoldRequest.ProtoReflect.Descriptor instead.
 func (*LiftHoldRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{79}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *LiftHoldRequest) GetMode() string {
@@ -4944,7 +5064,7 @@ type LiftHoldResponse struct {
 
 func (x *LiftHoldResponse) Reset() {
 	*x = LiftHoldResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[80]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4956,7 +5076,7 @@ func (x *LiftHoldResponse) String() string {
 func (*LiftHoldResponse) ProtoMessage() {}
 
 func (x *LiftHoldResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[80]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4969,7 +5089,7 @@ func (x *LiftHoldResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LiftHoldResponse.ProtoReflect.Descriptor instead.
 func (*LiftHoldResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{80}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{82}
 }
 
 type ClearStormRequest struct {
@@ -4983,7 +5103,7 @@ type ClearStormRequest struct {
 
 func (x *ClearStormRequest) Reset() {
 	*x = ClearStormRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[81]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4995,7 +5115,7 @@ func (x *ClearStormRequest) String() string {
 func (*ClearStormRequest) ProtoMessage() {}
 
 func (x *ClearStormRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[81]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5008,7 +5128,7 @@ func (x *ClearStormRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearStormRequest.ProtoReflect.Descriptor instead.
 func (*ClearStormRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{81}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ClearStormRequest) GetEnvironment() string {
@@ -5040,7 +5160,7 @@ type ClearStormResponse struct {
 
 func (x *ClearStormResponse) Reset() {
 	*x = ClearStormResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[82]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5052,7 +5172,7 @@ func (x *ClearStormResponse) String() string {
 func (*ClearStormResponse) ProtoMessage() {}
 
 func (x *ClearStormResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[82]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5065,7 +5185,7 @@ func (x *ClearStormResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearStormResponse.ProtoReflect.Descriptor instead.
 func (*ClearStormResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{82}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{84}
 }
 
 type CreateTokenRequest struct {
@@ -5083,7 +5203,7 @@ type CreateTokenRequest struct {
 
 func (x *CreateTokenRequest) Reset() {
 	*x = CreateTokenRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[83]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5095,7 +5215,7 @@ func (x *CreateTokenRequest) String() string {
 func (*CreateTokenRequest) ProtoMessage() {}
 
 func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[83]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5108,7 +5228,7 @@ func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenRequest.ProtoReflect.Descriptor instead.
 func (*CreateTokenRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{83}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *CreateTokenRequest) GetRole() string {
@@ -5170,7 +5290,7 @@ type CreateTokenResponse struct {
 
 func (x *CreateTokenResponse) Reset() {
 	*x = CreateTokenResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[84]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5182,7 +5302,7 @@ func (x *CreateTokenResponse) String() string {
 func (*CreateTokenResponse) ProtoMessage() {}
 
 func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[84]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5195,7 +5315,7 @@ func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenResponse.ProtoReflect.Descriptor instead.
 func (*CreateTokenResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{84}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *CreateTokenResponse) GetToken() *JoinToken {
@@ -5221,7 +5341,7 @@ type ListTokensRequest struct {
 
 func (x *ListTokensRequest) Reset() {
 	*x = ListTokensRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[85]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5233,7 +5353,7 @@ func (x *ListTokensRequest) String() string {
 func (*ListTokensRequest) ProtoMessage() {}
 
 func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[85]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5246,7 +5366,7 @@ func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensRequest.ProtoReflect.Descriptor instead.
 func (*ListTokensRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{85}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *ListTokensRequest) GetConsistency() string {
@@ -5265,7 +5385,7 @@ type ListTokensResponse struct {
 
 func (x *ListTokensResponse) Reset() {
 	*x = ListTokensResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[86]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5277,7 +5397,7 @@ func (x *ListTokensResponse) String() string {
 func (*ListTokensResponse) ProtoMessage() {}
 
 func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[86]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5290,7 +5410,7 @@ func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensResponse.ProtoReflect.Descriptor instead.
 func (*ListTokensResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{86}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *ListTokensResponse) GetTokens() []*JoinToken {
@@ -5310,7 +5430,7 @@ type RevokeTokenRequest struct {
 
 func (x *RevokeTokenRequest) Reset() {
 	*x = RevokeTokenRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[87]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5322,7 +5442,7 @@ func (x *RevokeTokenRequest) String() string {
 func (*RevokeTokenRequest) ProtoMessage() {}
 
 func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[87]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5335,7 +5455,7 @@ func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenRequest.ProtoReflect.Descriptor instead.
 func (*RevokeTokenRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{87}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *RevokeTokenRequest) GetId() string {
@@ -5360,7 +5480,7 @@ type RevokeTokenResponse struct {
 
 func (x *RevokeTokenResponse) Reset() {
 	*x = RevokeTokenResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[88]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5372,7 +5492,7 @@ func (x *RevokeTokenResponse) String() string {
 func (*RevokeTokenResponse) ProtoMessage() {}
 
 func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[88]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5385,7 +5505,7 @@ func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenResponse.ProtoReflect.Descriptor instead.
 func (*RevokeTokenResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{88}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{90}
 }
 
 type SaveSnapshotRequest struct {
@@ -5396,7 +5516,7 @@ type SaveSnapshotRequest struct {
 
 func (x *SaveSnapshotRequest) Reset() {
 	*x = SaveSnapshotRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[89]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5408,7 +5528,7 @@ func (x *SaveSnapshotRequest) String() string {
 func (*SaveSnapshotRequest) ProtoMessage() {}
 
 func (x *SaveSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[89]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5421,7 +5541,7 @@ func (x *SaveSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SaveSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*SaveSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{89}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{91}
 }
 
 type SaveSnapshotResponse struct {
@@ -5433,7 +5553,7 @@ type SaveSnapshotResponse struct {
 
 func (x *SaveSnapshotResponse) Reset() {
 	*x = SaveSnapshotResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[90]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5445,7 +5565,7 @@ func (x *SaveSnapshotResponse) String() string {
 func (*SaveSnapshotResponse) ProtoMessage() {}
 
 func (x *SaveSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[90]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5458,7 +5578,7 @@ func (x *SaveSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SaveSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*SaveSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{90}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *SaveSnapshotResponse) GetData() []byte {
@@ -5480,7 +5600,7 @@ type StageSnapshotRequest struct {
 
 func (x *StageSnapshotRequest) Reset() {
 	*x = StageSnapshotRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[91]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5492,7 +5612,7 @@ func (x *StageSnapshotRequest) String() string {
 func (*StageSnapshotRequest) ProtoMessage() {}
 
 func (x *StageSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[91]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5505,7 +5625,7 @@ func (x *StageSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StageSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*StageSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{91}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *StageSnapshotRequest) GetId() string {
@@ -5544,7 +5664,7 @@ type StageSnapshotResponse struct {
 
 func (x *StageSnapshotResponse) Reset() {
 	*x = StageSnapshotResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[92]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5556,7 +5676,7 @@ func (x *StageSnapshotResponse) String() string {
 func (*StageSnapshotResponse) ProtoMessage() {}
 
 func (x *StageSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[92]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5569,7 +5689,7 @@ func (x *StageSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StageSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*StageSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{92}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{94}
 }
 
 type RestoreSnapshotRequest struct {
@@ -5586,7 +5706,7 @@ type RestoreSnapshotRequest struct {
 
 func (x *RestoreSnapshotRequest) Reset() {
 	*x = RestoreSnapshotRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[93]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5598,7 +5718,7 @@ func (x *RestoreSnapshotRequest) String() string {
 func (*RestoreSnapshotRequest) ProtoMessage() {}
 
 func (x *RestoreSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[93]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5611,7 +5731,7 @@ func (x *RestoreSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*RestoreSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{93}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *RestoreSnapshotRequest) GetId() string {
@@ -5666,7 +5786,7 @@ type RestoreSnapshotResponse struct {
 
 func (x *RestoreSnapshotResponse) Reset() {
 	*x = RestoreSnapshotResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[94]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5678,7 +5798,7 @@ func (x *RestoreSnapshotResponse) String() string {
 func (*RestoreSnapshotResponse) ProtoMessage() {}
 
 func (x *RestoreSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[94]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5691,7 +5811,7 @@ func (x *RestoreSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*RestoreSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{94}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *RestoreSnapshotResponse) GetSnapshot() *Snapshot {
@@ -5728,7 +5848,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[95]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5740,7 +5860,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[95]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5753,7 +5873,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{95}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *Snapshot) GetCluster() string {
@@ -5845,7 +5965,7 @@ type SnapshotGroup struct {
 
 func (x *SnapshotGroup) Reset() {
 	*x = SnapshotGroup{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[96]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5857,7 +5977,7 @@ func (x *SnapshotGroup) String() string {
 func (*SnapshotGroup) ProtoMessage() {}
 
 func (x *SnapshotGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[96]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5870,7 +5990,7 @@ func (x *SnapshotGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotGroup.ProtoReflect.Descriptor instead.
 func (*SnapshotGroup) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{96}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *SnapshotGroup) GetId() string {
@@ -5913,7 +6033,7 @@ type AcceptGroupRequest struct {
 
 func (x *AcceptGroupRequest) Reset() {
 	*x = AcceptGroupRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[97]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5925,7 +6045,7 @@ func (x *AcceptGroupRequest) String() string {
 func (*AcceptGroupRequest) ProtoMessage() {}
 
 func (x *AcceptGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[97]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5938,7 +6058,7 @@ func (x *AcceptGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptGroupRequest.ProtoReflect.Descriptor instead.
 func (*AcceptGroupRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{97}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *AcceptGroupRequest) GetId() string {
@@ -5983,7 +6103,7 @@ type AcceptGroupResponse struct {
 
 func (x *AcceptGroupResponse) Reset() {
 	*x = AcceptGroupResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[98]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5995,7 +6115,7 @@ func (x *AcceptGroupResponse) String() string {
 func (*AcceptGroupResponse) ProtoMessage() {}
 
 func (x *AcceptGroupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[98]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6008,7 +6128,7 @@ func (x *AcceptGroupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptGroupResponse.ProtoReflect.Descriptor instead.
 func (*AcceptGroupResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{98}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *AcceptGroupResponse) GetCause() string {
@@ -6053,7 +6173,7 @@ type Finding struct {
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[99]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6065,7 +6185,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[99]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6078,7 +6198,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{99}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *Finding) GetResource() string {
@@ -6127,7 +6247,7 @@ type WaiveNodeRequest struct {
 
 func (x *WaiveNodeRequest) Reset() {
 	*x = WaiveNodeRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[100]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6139,7 +6259,7 @@ func (x *WaiveNodeRequest) String() string {
 func (*WaiveNodeRequest) ProtoMessage() {}
 
 func (x *WaiveNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[100]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6152,7 +6272,7 @@ func (x *WaiveNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaiveNodeRequest.ProtoReflect.Descriptor instead.
 func (*WaiveNodeRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{100}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *WaiveNodeRequest) GetId() string {
@@ -6184,7 +6304,7 @@ type WaiveNodeResponse struct {
 
 func (x *WaiveNodeResponse) Reset() {
 	*x = WaiveNodeResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[101]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6196,7 +6316,7 @@ func (x *WaiveNodeResponse) String() string {
 func (*WaiveNodeResponse) ProtoMessage() {}
 
 func (x *WaiveNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[101]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6209,7 +6329,7 @@ func (x *WaiveNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaiveNodeResponse.ProtoReflect.Descriptor instead.
 func (*WaiveNodeResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{101}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{103}
 }
 
 type ListEventsRequest struct {
@@ -6225,7 +6345,7 @@ type ListEventsRequest struct {
 
 func (x *ListEventsRequest) Reset() {
 	*x = ListEventsRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[102]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6237,7 +6357,7 @@ func (x *ListEventsRequest) String() string {
 func (*ListEventsRequest) ProtoMessage() {}
 
 func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[102]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6250,7 +6370,7 @@ func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsRequest.ProtoReflect.Descriptor instead.
 func (*ListEventsRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{102}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *ListEventsRequest) GetAfter() uint64 {
@@ -6298,7 +6418,7 @@ type ListEventsResponse struct {
 
 func (x *ListEventsResponse) Reset() {
 	*x = ListEventsResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[103]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6310,7 +6430,7 @@ func (x *ListEventsResponse) String() string {
 func (*ListEventsResponse) ProtoMessage() {}
 
 func (x *ListEventsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[103]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6323,7 +6443,7 @@ func (x *ListEventsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsResponse.ProtoReflect.Descriptor instead.
 func (*ListEventsResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{103}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *ListEventsResponse) GetEvents() []*Event {
@@ -6351,7 +6471,7 @@ type WatchRequest struct {
 
 func (x *WatchRequest) Reset() {
 	*x = WatchRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[104]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6363,7 +6483,7 @@ func (x *WatchRequest) String() string {
 func (*WatchRequest) ProtoMessage() {}
 
 func (x *WatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[104]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6376,7 +6496,7 @@ func (x *WatchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchRequest.ProtoReflect.Descriptor instead.
 func (*WatchRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{104}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *WatchRequest) GetAfter() uint64 {
@@ -6414,7 +6534,7 @@ type WatchResponse struct {
 
 func (x *WatchResponse) Reset() {
 	*x = WatchResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[105]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6426,7 +6546,7 @@ func (x *WatchResponse) String() string {
 func (*WatchResponse) ProtoMessage() {}
 
 func (x *WatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[105]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6439,7 +6559,7 @@ func (x *WatchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchResponse.ProtoReflect.Descriptor instead.
 func (*WatchResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{105}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *WatchResponse) GetItem() isWatchResponse_Item {
@@ -6515,7 +6635,7 @@ type EnrollRequest struct {
 
 func (x *EnrollRequest) Reset() {
 	*x = EnrollRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[106]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6527,7 +6647,7 @@ func (x *EnrollRequest) String() string {
 func (*EnrollRequest) ProtoMessage() {}
 
 func (x *EnrollRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[106]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6540,7 +6660,7 @@ func (x *EnrollRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnrollRequest.ProtoReflect.Descriptor instead.
 func (*EnrollRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{106}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *EnrollRequest) GetToken() string {
@@ -6609,7 +6729,7 @@ type EnrollResponse struct {
 
 func (x *EnrollResponse) Reset() {
 	*x = EnrollResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[107]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6621,7 +6741,7 @@ func (x *EnrollResponse) String() string {
 func (*EnrollResponse) ProtoMessage() {}
 
 func (x *EnrollResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[107]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6634,7 +6754,7 @@ func (x *EnrollResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnrollResponse.ProtoReflect.Descriptor instead.
 func (*EnrollResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{107}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *EnrollResponse) GetCertificate() []byte {
@@ -6715,7 +6835,7 @@ type ConnectRequest struct {
 
 func (x *ConnectRequest) Reset() {
 	*x = ConnectRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[108]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6727,7 +6847,7 @@ func (x *ConnectRequest) String() string {
 func (*ConnectRequest) ProtoMessage() {}
 
 func (x *ConnectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[108]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6740,7 +6860,7 @@ func (x *ConnectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConnectRequest.ProtoReflect.Descriptor instead.
 func (*ConnectRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{108}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *ConnectRequest) GetItem() isConnectRequest_Item {
@@ -6849,7 +6969,7 @@ type Hello struct {
 
 func (x *Hello) Reset() {
 	*x = Hello{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[109]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6861,7 +6981,7 @@ func (x *Hello) String() string {
 func (*Hello) ProtoMessage() {}
 
 func (x *Hello) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[109]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6874,7 +6994,7 @@ func (x *Hello) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hello.ProtoReflect.Descriptor instead.
 func (*Hello) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{109}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *Hello) GetNode() string {
@@ -7050,7 +7170,7 @@ type Holding struct {
 
 func (x *Holding) Reset() {
 	*x = Holding{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[110]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7062,7 +7182,7 @@ func (x *Holding) String() string {
 func (*Holding) ProtoMessage() {}
 
 func (x *Holding) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[110]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7075,7 +7195,7 @@ func (x *Holding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Holding.ProtoReflect.Descriptor instead.
 func (*Holding) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{110}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *Holding) GetResource() *Resource {
@@ -7120,13 +7240,14 @@ type Report struct {
 	CrossSiteHeartbeat *Heartbeat             `protobuf:"bytes,10,opt,name=cross_site_heartbeat,json=crossSiteHeartbeat,proto3" json:"cross_site_heartbeat,omitempty"` // evidence that the leader relays to the federation log
 	CrossSiteStream    uint64                 `protobuf:"varint,11,opt,name=cross_site_stream,json=crossSiteStream,proto3" json:"cross_site_stream,omitempty"`         // the value from ReportAck for which cross_site_heartbeat was encoded
 	FailedChecks       []*FailedCheck         `protobuf:"bytes,12,rep,name=failed_checks,json=failedChecks,proto3" json:"failed_checks,omitempty"`                     // repeated in every report, so that a new leader has them at once
+	Kept               *KeptReport            `protobuf:"bytes,810,opt,name=kept,proto3" json:"kept,omitempty"`                                                        // sent at the start of a stream and after each change
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
 
 func (x *Report) Reset() {
 	*x = Report{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[111]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7138,7 +7259,7 @@ func (x *Report) String() string {
 func (*Report) ProtoMessage() {}
 
 func (x *Report) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[111]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7151,7 +7272,7 @@ func (x *Report) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Report.ProtoReflect.Descriptor instead.
 func (*Report) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{111}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *Report) GetSeq() uint64 {
@@ -7287,6 +7408,13 @@ func (x *Report) GetFailedChecks() []*FailedCheck {
 	return nil
 }
 
+func (x *Report) GetKept() *KeptReport {
+	if x != nil {
+		return x.Kept
+	}
+	return nil
+}
+
 // FailedCheck identifies a takeover check that had a blocker when the node last ran it.
 type FailedCheck struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -7298,7 +7426,7 @@ type FailedCheck struct {
 
 func (x *FailedCheck) Reset() {
 	*x = FailedCheck{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[112]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7310,7 +7438,7 @@ func (x *FailedCheck) String() string {
 func (*FailedCheck) ProtoMessage() {}
 
 func (x *FailedCheck) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[112]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7323,7 +7451,7 @@ func (x *FailedCheck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailedCheck.ProtoReflect.Descriptor instead.
 func (*FailedCheck) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{112}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *FailedCheck) GetGroup() string {
@@ -7366,7 +7494,7 @@ type TaskUpdate struct {
 
 func (x *TaskUpdate) Reset() {
 	*x = TaskUpdate{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[113]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7378,7 +7506,7 @@ func (x *TaskUpdate) String() string {
 func (*TaskUpdate) ProtoMessage() {}
 
 func (x *TaskUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[113]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7391,7 +7519,7 @@ func (x *TaskUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskUpdate.ProtoReflect.Descriptor instead.
 func (*TaskUpdate) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{113}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *TaskUpdate) GetId() string {
@@ -7533,7 +7661,7 @@ type TakeoverFindings struct {
 
 func (x *TakeoverFindings) Reset() {
 	*x = TakeoverFindings{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[114]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7545,7 +7673,7 @@ func (x *TakeoverFindings) String() string {
 func (*TakeoverFindings) ProtoMessage() {}
 
 func (x *TakeoverFindings) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[114]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7558,7 +7686,7 @@ func (x *TakeoverFindings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeoverFindings.ProtoReflect.Descriptor instead.
 func (*TakeoverFindings) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{114}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *TakeoverFindings) GetBlocker() string {
@@ -7601,7 +7729,7 @@ type VMPaths struct {
 
 func (x *VMPaths) Reset() {
 	*x = VMPaths{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[115]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7613,7 +7741,7 @@ func (x *VMPaths) String() string {
 func (*VMPaths) ProtoMessage() {}
 
 func (x *VMPaths) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[115]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7626,7 +7754,7 @@ func (x *VMPaths) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VMPaths.ProtoReflect.Descriptor instead.
 func (*VMPaths) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{115}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *VMPaths) GetUplink() string {
@@ -7667,7 +7795,7 @@ type ConnectResponse struct {
 
 func (x *ConnectResponse) Reset() {
 	*x = ConnectResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[116]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7679,7 +7807,7 @@ func (x *ConnectResponse) String() string {
 func (*ConnectResponse) ProtoMessage() {}
 
 func (x *ConnectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[116]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7692,7 +7820,7 @@ func (x *ConnectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConnectResponse.ProtoReflect.Descriptor instead.
 func (*ConnectResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{116}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *ConnectResponse) GetItem() isConnectResponse_Item {
@@ -7824,7 +7952,7 @@ type Assignment struct {
 
 func (x *Assignment) Reset() {
 	*x = Assignment{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[117]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7836,7 +7964,7 @@ func (x *Assignment) String() string {
 func (*Assignment) ProtoMessage() {}
 
 func (x *Assignment) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[117]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7849,7 +7977,7 @@ func (x *Assignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Assignment.ProtoReflect.Descriptor instead.
 func (*Assignment) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{117}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *Assignment) GetRevision() uint64 {
@@ -7975,7 +8103,7 @@ type AvoidedEndpoint struct {
 
 func (x *AvoidedEndpoint) Reset() {
 	*x = AvoidedEndpoint{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[118]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7987,7 +8115,7 @@ func (x *AvoidedEndpoint) String() string {
 func (*AvoidedEndpoint) ProtoMessage() {}
 
 func (x *AvoidedEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[118]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8000,7 +8128,7 @@ func (x *AvoidedEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AvoidedEndpoint.ProtoReflect.Descriptor instead.
 func (*AvoidedEndpoint) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{118}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *AvoidedEndpoint) GetGroup() string {
@@ -8031,7 +8159,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[119]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8043,7 +8171,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[119]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8056,7 +8184,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{119}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *Member) GetGroup() string {
@@ -8109,7 +8237,7 @@ type DatabaseCopy struct {
 
 func (x *DatabaseCopy) Reset() {
 	*x = DatabaseCopy{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[120]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8121,7 +8249,7 @@ func (x *DatabaseCopy) String() string {
 func (*DatabaseCopy) ProtoMessage() {}
 
 func (x *DatabaseCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[120]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8134,7 +8262,7 @@ func (x *DatabaseCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DatabaseCopy.ProtoReflect.Descriptor instead.
 func (*DatabaseCopy) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{120}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *DatabaseCopy) GetResource() string {
@@ -8191,7 +8319,7 @@ type AssignedResource struct {
 
 func (x *AssignedResource) Reset() {
 	*x = AssignedResource{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[121]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8203,7 +8331,7 @@ func (x *AssignedResource) String() string {
 func (*AssignedResource) ProtoMessage() {}
 
 func (x *AssignedResource) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[121]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8216,7 +8344,7 @@ func (x *AssignedResource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AssignedResource.ProtoReflect.Descriptor instead.
 func (*AssignedResource) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{121}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *AssignedResource) GetResource() *Resource {
@@ -8269,14 +8397,16 @@ type Task struct {
 	Vm            *VMTask                `protobuf:"bytes,180,opt,name=vm,proto3" json:"vm,omitempty"`
 	Signal        string                 `protobuf:"bytes,250,opt,name=signal,proto3" json:"signal,omitempty"` // selects a remedy command
 	Target        *RestoreTarget         `protobuf:"bytes,360,opt,name=target,proto3" json:"target,omitempty"`
-	LogQuery      string                 `protobuf:"bytes,420,opt,name=log_query,json=logQuery,proto3" json:"log_query,omitempty"` // argument of read-logs, JSON
+	LogQuery      string                 `protobuf:"bytes,420,opt,name=log_query,json=logQuery,proto3" json:"log_query,omitempty"`           // argument of read-logs, JSON
+	DiscardData   bool                   `protobuf:"varint,810,opt,name=discard_data,json=discardData,proto3" json:"discard_data,omitempty"` // deprovision may delete the data
+	KeptId        string                 `protobuf:"bytes,811,opt,name=kept_id,json=keptId,proto3" json:"kept_id,omitempty"`                 // argument of discard-kept
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[122]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8288,7 +8418,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[122]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8301,7 +8431,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{122}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *Task) GetId() string {
@@ -8451,6 +8581,20 @@ func (x *Task) GetLogQuery() string {
 	return ""
 }
 
+func (x *Task) GetDiscardData() bool {
+	if x != nil {
+		return x.DiscardData
+	}
+	return false
+}
+
+func (x *Task) GetKeptId() string {
+	if x != nil {
+		return x.KeptId
+	}
+	return ""
+}
+
 type ReportAck struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Seq         uint64                 `protobuf:"varint,1,opt,name=seq,proto3" json:"seq,omitempty"`
@@ -8474,7 +8618,7 @@ type ReportAck struct {
 
 func (x *ReportAck) Reset() {
 	*x = ReportAck{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[123]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8486,7 +8630,7 @@ func (x *ReportAck) String() string {
 func (*ReportAck) ProtoMessage() {}
 
 func (x *ReportAck) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[123]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8499,7 +8643,7 @@ func (x *ReportAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportAck.ProtoReflect.Descriptor instead.
 func (*ReportAck) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{123}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *ReportAck) GetSeq() uint64 {
@@ -8607,7 +8751,7 @@ type Diversion struct {
 
 func (x *Diversion) Reset() {
 	*x = Diversion{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[124]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8619,7 +8763,7 @@ func (x *Diversion) String() string {
 func (*Diversion) ProtoMessage() {}
 
 func (x *Diversion) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[124]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8632,7 +8776,7 @@ func (x *Diversion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Diversion.ProtoReflect.Descriptor instead.
 func (*Diversion) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{124}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *Diversion) GetGroup() string {
@@ -8682,7 +8826,7 @@ type HandOver struct {
 
 func (x *HandOver) Reset() {
 	*x = HandOver{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[125]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8694,7 +8838,7 @@ func (x *HandOver) String() string {
 func (*HandOver) ProtoMessage() {}
 
 func (x *HandOver) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[125]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8707,7 +8851,7 @@ func (x *HandOver) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HandOver.ProtoReflect.Descriptor instead.
 func (*HandOver) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{125}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *HandOver) GetGroup() string {
@@ -8743,7 +8887,7 @@ type ValidEpochs struct {
 
 func (x *ValidEpochs) Reset() {
 	*x = ValidEpochs{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[126]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8755,7 +8899,7 @@ func (x *ValidEpochs) String() string {
 func (*ValidEpochs) ProtoMessage() {}
 
 func (x *ValidEpochs) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[126]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8768,7 +8912,7 @@ func (x *ValidEpochs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ValidEpochs.ProtoReflect.Descriptor instead.
 func (*ValidEpochs) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{126}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *ValidEpochs) GetSeq() uint64 {
@@ -8797,7 +8941,7 @@ type ValidEpoch struct {
 
 func (x *ValidEpoch) Reset() {
 	*x = ValidEpoch{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[127]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8809,7 +8953,7 @@ func (x *ValidEpoch) String() string {
 func (*ValidEpoch) ProtoMessage() {}
 
 func (x *ValidEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[127]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8822,7 +8966,7 @@ func (x *ValidEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ValidEpoch.ProtoReflect.Descriptor instead.
 func (*ValidEpoch) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{127}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *ValidEpoch) GetGroup() string {
@@ -8859,7 +9003,7 @@ type NearShares struct {
 
 func (x *NearShares) Reset() {
 	*x = NearShares{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[128]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8871,7 +9015,7 @@ func (x *NearShares) String() string {
 func (*NearShares) ProtoMessage() {}
 
 func (x *NearShares) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[128]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8884,7 +9028,7 @@ func (x *NearShares) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NearShares.ProtoReflect.Descriptor instead.
 func (*NearShares) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{128}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *NearShares) GetGroup() string {
@@ -8925,7 +9069,7 @@ type EndpointScore struct {
 
 func (x *EndpointScore) Reset() {
 	*x = EndpointScore{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[129]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8937,7 +9081,7 @@ func (x *EndpointScore) String() string {
 func (*EndpointScore) ProtoMessage() {}
 
 func (x *EndpointScore) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[129]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8950,7 +9094,7 @@ func (x *EndpointScore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointScore.ProtoReflect.Descriptor instead.
 func (*EndpointScore) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{129}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *EndpointScore) GetResource() string {
@@ -8976,7 +9120,7 @@ type Redirect struct {
 
 func (x *Redirect) Reset() {
 	*x = Redirect{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[130]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8988,7 +9132,7 @@ func (x *Redirect) String() string {
 func (*Redirect) ProtoMessage() {}
 
 func (x *Redirect) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[130]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9001,7 +9145,7 @@ func (x *Redirect) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Redirect.ProtoReflect.Descriptor instead.
 func (*Redirect) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{130}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *Redirect) GetAddress() string {
@@ -9029,7 +9173,7 @@ type RenewRequest struct {
 
 func (x *RenewRequest) Reset() {
 	*x = RenewRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[131]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9041,7 +9185,7 @@ func (x *RenewRequest) String() string {
 func (*RenewRequest) ProtoMessage() {}
 
 func (x *RenewRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[131]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9054,7 +9198,7 @@ func (x *RenewRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewRequest.ProtoReflect.Descriptor instead.
 func (*RenewRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{131}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *RenewRequest) GetGroup() string {
@@ -9132,7 +9276,7 @@ type RenewResponse struct {
 
 func (x *RenewResponse) Reset() {
 	*x = RenewResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[132]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9144,7 +9288,7 @@ func (x *RenewResponse) String() string {
 func (*RenewResponse) ProtoMessage() {}
 
 func (x *RenewResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[132]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9157,7 +9301,7 @@ func (x *RenewResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewResponse.ProtoReflect.Descriptor instead.
 func (*RenewResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{132}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *RenewResponse) GetGranted() bool {
@@ -9226,7 +9370,7 @@ type KeepLeasesRequest struct {
 
 func (x *KeepLeasesRequest) Reset() {
 	*x = KeepLeasesRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[133]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9238,7 +9382,7 @@ func (x *KeepLeasesRequest) String() string {
 func (*KeepLeasesRequest) ProtoMessage() {}
 
 func (x *KeepLeasesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[133]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9251,7 +9395,7 @@ func (x *KeepLeasesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepLeasesRequest.ProtoReflect.Descriptor instead.
 func (*KeepLeasesRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{133}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *KeepLeasesRequest) GetRenewals() []*RenewRequest {
@@ -9272,7 +9416,7 @@ type KeepLeasesResponse struct {
 
 func (x *KeepLeasesResponse) Reset() {
 	*x = KeepLeasesResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[134]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9284,7 +9428,7 @@ func (x *KeepLeasesResponse) String() string {
 func (*KeepLeasesResponse) ProtoMessage() {}
 
 func (x *KeepLeasesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[134]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9297,7 +9441,7 @@ func (x *KeepLeasesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepLeasesResponse.ProtoReflect.Descriptor instead.
 func (*KeepLeasesResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{134}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *KeepLeasesResponse) GetResults() []*RenewResponse {
@@ -9320,7 +9464,7 @@ type PromiseRequest struct {
 
 func (x *PromiseRequest) Reset() {
 	*x = PromiseRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[135]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9332,7 +9476,7 @@ func (x *PromiseRequest) String() string {
 func (*PromiseRequest) ProtoMessage() {}
 
 func (x *PromiseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[135]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9345,7 +9489,7 @@ func (x *PromiseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromiseRequest.ProtoReflect.Descriptor instead.
 func (*PromiseRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{135}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *PromiseRequest) GetGroup() string {
@@ -9391,7 +9535,7 @@ type PromiseResponse struct {
 
 func (x *PromiseResponse) Reset() {
 	*x = PromiseResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[136]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9403,7 +9547,7 @@ func (x *PromiseResponse) String() string {
 func (*PromiseResponse) ProtoMessage() {}
 
 func (x *PromiseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[136]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9416,7 +9560,7 @@ func (x *PromiseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromiseResponse.ProtoReflect.Descriptor instead.
 func (*PromiseResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{136}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{138}
 }
 
 type AcquitRequest struct {
@@ -9429,7 +9573,7 @@ type AcquitRequest struct {
 
 func (x *AcquitRequest) Reset() {
 	*x = AcquitRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[137]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9441,7 +9585,7 @@ func (x *AcquitRequest) String() string {
 func (*AcquitRequest) ProtoMessage() {}
 
 func (x *AcquitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[137]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9454,7 +9598,7 @@ func (x *AcquitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcquitRequest.ProtoReflect.Descriptor instead.
 func (*AcquitRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{137}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *AcquitRequest) GetGroup() string {
@@ -9479,7 +9623,7 @@ type AcquitResponse struct {
 
 func (x *AcquitResponse) Reset() {
 	*x = AcquitResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[138]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9491,7 +9635,7 @@ func (x *AcquitResponse) String() string {
 func (*AcquitResponse) ProtoMessage() {}
 
 func (x *AcquitResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[138]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9504,7 +9648,7 @@ func (x *AcquitResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcquitResponse.ProtoReflect.Descriptor instead.
 func (*AcquitResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{138}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{140}
 }
 
 type BreakGlassRequest struct {
@@ -9520,7 +9664,7 @@ type BreakGlassRequest struct {
 
 func (x *BreakGlassRequest) Reset() {
 	*x = BreakGlassRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[139]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9532,7 +9676,7 @@ func (x *BreakGlassRequest) String() string {
 func (*BreakGlassRequest) ProtoMessage() {}
 
 func (x *BreakGlassRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[139]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9545,7 +9689,7 @@ func (x *BreakGlassRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BreakGlassRequest.ProtoReflect.Descriptor instead.
 func (*BreakGlassRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{139}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *BreakGlassRequest) GetGroup() string {
@@ -9596,7 +9740,7 @@ type BreakGlassResponse struct {
 
 func (x *BreakGlassResponse) Reset() {
 	*x = BreakGlassResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[140]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9608,7 +9752,7 @@ func (x *BreakGlassResponse) String() string {
 func (*BreakGlassResponse) ProtoMessage() {}
 
 func (x *BreakGlassResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[140]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9621,7 +9765,7 @@ func (x *BreakGlassResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BreakGlassResponse.ProtoReflect.Descriptor instead.
 func (*BreakGlassResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{140}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *BreakGlassResponse) GetResource() string {
@@ -9670,7 +9814,7 @@ type StandsRequest struct {
 
 func (x *StandsRequest) Reset() {
 	*x = StandsRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[141]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9682,7 +9826,7 @@ func (x *StandsRequest) String() string {
 func (*StandsRequest) ProtoMessage() {}
 
 func (x *StandsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[141]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9695,7 +9839,7 @@ func (x *StandsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandsRequest.ProtoReflect.Descriptor instead.
 func (*StandsRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{141}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *StandsRequest) GetGroup() string {
@@ -9729,7 +9873,7 @@ type StandsResponse struct {
 
 func (x *StandsResponse) Reset() {
 	*x = StandsResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[142]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9741,7 +9885,7 @@ func (x *StandsResponse) String() string {
 func (*StandsResponse) ProtoMessage() {}
 
 func (x *StandsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[142]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9754,7 +9898,7 @@ func (x *StandsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandsResponse.ProtoReflect.Descriptor instead.
 func (*StandsResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{142}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *StandsResponse) GetLeft() *durationpb.Duration {
@@ -10066,7 +10210,16 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\n" +
 	"request_id\x18\x03 \x01(\tR\trequestId\x12!\n" +
 	"\fno_autostart\x18\x04 \x01(\bR\vnoAutostart\"\x15\n" +
-	"\x13PowerOnNodeResponse\"\x14\n" +
+	"\x13PowerOnNodeResponse\"\x99\x01\n" +
+	"\x17DiscardKeptFilesRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
+	"\x04node\x18\x02 \x01(\tR\x04node\x12\x16\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\x12\x1d\n" +
+	"\n" +
+	"request_id\x18\x04 \x01(\tR\trequestId\x12#\n" +
+	"\rvalidate_only\x18\x05 \x01(\bR\fvalidateOnly\"I\n" +
+	"\x18DiscardKeptFilesResponse\x12-\n" +
+	"\x05files\x18\x01 \x01(\v2\x17.forestall.v1.KeptFilesR\x05files\"\x14\n" +
 	"\x12ListServersRequest\"E\n" +
 	"\x13ListServersResponse\x12.\n" +
 	"\aservers\x18\x01 \x03(\v2\x14.forestall.v1.ServerR\aservers\"=\n" +
@@ -10310,7 +10463,7 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\aHolding\x122\n" +
 	"\bresource\x18\x01 \x01(\v2\x16.forestall.v1.ResourceR\bresource\x12\x12\n" +
 	"\x04spec\x18\x02 \x01(\fR\x04spec\x12\x16\n" +
-	"\x06writes\x18\x03 \x01(\x04R\x06writes\"\x8b\a\n" +
+	"\x06writes\x18\x03 \x01(\x04R\x06writes\"\xba\a\n" +
 	"\x06Report\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12*\n" +
 	"\x02at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x122\n" +
@@ -10333,7 +10486,8 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x14cross_site_heartbeat\x18\n" +
 	" \x01(\v2\x17.forestall.v1.HeartbeatR\x12crossSiteHeartbeat\x12*\n" +
 	"\x11cross_site_stream\x18\v \x01(\x04R\x0fcrossSiteStream\x12>\n" +
-	"\rfailed_checks\x18\f \x03(\v2\x19.forestall.v1.FailedCheckR\ffailedChecks\"?\n" +
+	"\rfailed_checks\x18\f \x03(\v2\x19.forestall.v1.FailedCheckR\ffailedChecks\x12-\n" +
+	"\x04kept\x18\xaa\x06 \x01(\v2\x18.forestall.v1.KeptReportR\x04kept\"?\n" +
 	"\vFailedCheck\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x1a\n" +
 	"\bresource\x18\x02 \x01(\tR\bresource\"\xb0\x04\n" +
@@ -10418,7 +10572,7 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\bresource\x18\x01 \x01(\v2\x16.forestall.v1.ResourceR\bresource\x12\x12\n" +
 	"\x04spec\x18\x02 \x01(\fR\x04spec\x12\x10\n" +
 	"\x03own\x18\x03 \x01(\bR\x03own\x126\n" +
-	"\x17restart_without_servers\x18\x04 \x01(\bR\x15restartWithoutServers\"\xd9\x04\n" +
+	"\x17restart_without_servers\x18\x04 \x01(\bR\x15restartWithoutServers\"\x97\x05\n" +
 	"\x04Task\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x12\n" +
@@ -10441,7 +10595,9 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x02vm\x18\xb4\x01 \x01(\v2\x14.forestall.v1.VMTaskR\x02vm\x12\x17\n" +
 	"\x06signal\x18\xfa\x01 \x01(\tR\x06signal\x124\n" +
 	"\x06target\x18\xe8\x02 \x01(\v2\x1b.forestall.v1.RestoreTargetR\x06target\x12\x1c\n" +
-	"\tlog_query\x18\xa4\x03 \x01(\tR\blogQuery\"\xac\x04\n" +
+	"\tlog_query\x18\xa4\x03 \x01(\tR\blogQuery\x12\"\n" +
+	"\fdiscard_data\x18\xaa\x06 \x01(\bR\vdiscardData\x12\x18\n" +
+	"\akept_id\x18\xab\x06 \x01(\tR\x06keptId\"\xac\x04\n" +
 	"\tReportAck\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12 \n" +
@@ -10551,7 +10707,7 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x10DISPOSITION_STOP\x10\x01\x12\x17\n" +
 	"\x13DISPOSITION_RELEASE\x10\x02\x12\x19\n" +
 	"\x15DISPOSITION_HAND_BACK\x10\x03\x12\x1f\n" +
-	"\x1bDISPOSITION_HAND_BACK_ALONE\x10\x042\xcd)\n" +
+	"\x1bDISPOSITION_HAND_BACK_ALONE\x10\x042\xe6*\n" +
 	"\fControlPlane\x12`\n" +
 	"\tGetStatus\x12\x1e.forestall.v1.GetStatusRequest\x1a\x1f.forestall.v1.GetStatusResponse\"\x12\x82\xd3\xe4\x93\x02\f\x12\n" +
 	"/v1/status\x12{\n" +
@@ -10586,7 +10742,8 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\aGetNode\x12\x1c.forestall.v1.GetNodeRequest\x1a\x1d.forestall.v1.GetNodeResponse\"\x16\x82\xd3\xe4\x93\x02\x10\x12\x0e/v1/nodes/{id}\x12g\n" +
 	"\n" +
 	"RemoveNode\x12\x1f.forestall.v1.RemoveNodeRequest\x1a .forestall.v1.RemoveNodeResponse\"\x16\x82\xd3\xe4\x93\x02\x10*\x0e/v1/nodes/{id}\x12v\n" +
-	"\vPowerOnNode\x12 .forestall.v1.PowerOnNodeRequest\x1a!.forestall.v1.PowerOnNodeResponse\"\"\x82\xd3\xe4\x93\x02\x1c:\x01*\"\x17/v1/nodes/{id}:power-on\x12g\n" +
+	"\vPowerOnNode\x12 .forestall.v1.PowerOnNodeRequest\x1a!.forestall.v1.PowerOnNodeResponse\"\"\x82\xd3\xe4\x93\x02\x1c:\x01*\"\x17/v1/nodes/{id}:power-on\x12\x96\x01\n" +
+	"\x10DiscardKeptFiles\x12%.forestall.v1.DiscardKeptFilesRequest\x1a&.forestall.v1.DiscardKeptFilesResponse\"3\x82\xd3\xe4\x93\x02-:\x01*\"(/v1/nodes/{node}/kept-files/{id}:discard\x12g\n" +
 	"\vListServers\x12 .forestall.v1.ListServersRequest\x1a!.forestall.v1.ListServersResponse\"\x13\x82\xd3\xe4\x93\x02\r\x12\v/v1/servers\x12o\n" +
 	"\fRemoveServer\x12!.forestall.v1.RemoveServerRequest\x1a\".forestall.v1.RemoveServerResponse\"\x18\x82\xd3\xe4\x93\x02\x12*\x10/v1/servers/{id}\x12\x88\x01\n" +
 	"\x12TransferLeadership\x12'.forestall.v1.TransferLeadershipRequest\x1a(.forestall.v1.TransferLeadershipResponse\"\x1f\x82\xd3\xe4\x93\x02\x19:\x01*\"\x14/v1/servers:transfer\x12\x90\x01\n" +
@@ -10648,7 +10805,7 @@ func file_forestall_v1_forestall_proto_rawDescGZIP() []byte {
 }
 
 var file_forestall_v1_forestall_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_forestall_v1_forestall_proto_msgTypes = make([]protoimpl.MessageInfo, 147)
+var file_forestall_v1_forestall_proto_msgTypes = make([]protoimpl.MessageInfo, 149)
 var file_forestall_v1_forestall_proto_goTypes = []any{
 	(Disposition)(0),                    // 0: forestall.v1.Disposition
 	(*FetchHistoryRequest)(nil),         // 1: forestall.v1.FetchHistoryRequest
@@ -10712,401 +10869,409 @@ var file_forestall_v1_forestall_proto_goTypes = []any{
 	(*RemoveNodeResponse)(nil),          // 59: forestall.v1.RemoveNodeResponse
 	(*PowerOnNodeRequest)(nil),          // 60: forestall.v1.PowerOnNodeRequest
 	(*PowerOnNodeResponse)(nil),         // 61: forestall.v1.PowerOnNodeResponse
-	(*ListServersRequest)(nil),          // 62: forestall.v1.ListServersRequest
-	(*ListServersResponse)(nil),         // 63: forestall.v1.ListServersResponse
-	(*RemoveServerRequest)(nil),         // 64: forestall.v1.RemoveServerRequest
-	(*RemoveServerResponse)(nil),        // 65: forestall.v1.RemoveServerResponse
-	(*TransferLeadershipRequest)(nil),   // 66: forestall.v1.TransferLeadershipRequest
-	(*TransferLeadershipResponse)(nil),  // 67: forestall.v1.TransferLeadershipResponse
-	(*RaiseFeatureVersionRequest)(nil),  // 68: forestall.v1.RaiseFeatureVersionRequest
-	(*RaiseFeatureVersionResponse)(nil), // 69: forestall.v1.RaiseFeatureVersionResponse
-	(*PlanRequest)(nil),                 // 70: forestall.v1.PlanRequest
-	(*PlanResponse)(nil),                // 71: forestall.v1.PlanResponse
-	(*ExplainRequest)(nil),              // 72: forestall.v1.ExplainRequest
-	(*ExplainResponse)(nil),             // 73: forestall.v1.ExplainResponse
-	(*ListDecisionsRequest)(nil),        // 74: forestall.v1.ListDecisionsRequest
-	(*ListDecisionsResponse)(nil),       // 75: forestall.v1.ListDecisionsResponse
-	(*ListHoldsRequest)(nil),            // 76: forestall.v1.ListHoldsRequest
-	(*ListHoldsResponse)(nil),           // 77: forestall.v1.ListHoldsResponse
-	(*SetHoldRequest)(nil),              // 78: forestall.v1.SetHoldRequest
-	(*SetHoldResponse)(nil),             // 79: forestall.v1.SetHoldResponse
-	(*LiftHoldRequest)(nil),             // 80: forestall.v1.LiftHoldRequest
-	(*LiftHoldResponse)(nil),            // 81: forestall.v1.LiftHoldResponse
-	(*ClearStormRequest)(nil),           // 82: forestall.v1.ClearStormRequest
-	(*ClearStormResponse)(nil),          // 83: forestall.v1.ClearStormResponse
-	(*CreateTokenRequest)(nil),          // 84: forestall.v1.CreateTokenRequest
-	(*CreateTokenResponse)(nil),         // 85: forestall.v1.CreateTokenResponse
-	(*ListTokensRequest)(nil),           // 86: forestall.v1.ListTokensRequest
-	(*ListTokensResponse)(nil),          // 87: forestall.v1.ListTokensResponse
-	(*RevokeTokenRequest)(nil),          // 88: forestall.v1.RevokeTokenRequest
-	(*RevokeTokenResponse)(nil),         // 89: forestall.v1.RevokeTokenResponse
-	(*SaveSnapshotRequest)(nil),         // 90: forestall.v1.SaveSnapshotRequest
-	(*SaveSnapshotResponse)(nil),        // 91: forestall.v1.SaveSnapshotResponse
-	(*StageSnapshotRequest)(nil),        // 92: forestall.v1.StageSnapshotRequest
-	(*StageSnapshotResponse)(nil),       // 93: forestall.v1.StageSnapshotResponse
-	(*RestoreSnapshotRequest)(nil),      // 94: forestall.v1.RestoreSnapshotRequest
-	(*RestoreSnapshotResponse)(nil),     // 95: forestall.v1.RestoreSnapshotResponse
-	(*Snapshot)(nil),                    // 96: forestall.v1.Snapshot
-	(*SnapshotGroup)(nil),               // 97: forestall.v1.SnapshotGroup
-	(*AcceptGroupRequest)(nil),          // 98: forestall.v1.AcceptGroupRequest
-	(*AcceptGroupResponse)(nil),         // 99: forestall.v1.AcceptGroupResponse
-	(*Finding)(nil),                     // 100: forestall.v1.Finding
-	(*WaiveNodeRequest)(nil),            // 101: forestall.v1.WaiveNodeRequest
-	(*WaiveNodeResponse)(nil),           // 102: forestall.v1.WaiveNodeResponse
-	(*ListEventsRequest)(nil),           // 103: forestall.v1.ListEventsRequest
-	(*ListEventsResponse)(nil),          // 104: forestall.v1.ListEventsResponse
-	(*WatchRequest)(nil),                // 105: forestall.v1.WatchRequest
-	(*WatchResponse)(nil),               // 106: forestall.v1.WatchResponse
-	(*EnrollRequest)(nil),               // 107: forestall.v1.EnrollRequest
-	(*EnrollResponse)(nil),              // 108: forestall.v1.EnrollResponse
-	(*ConnectRequest)(nil),              // 109: forestall.v1.ConnectRequest
-	(*Hello)(nil),                       // 110: forestall.v1.Hello
-	(*Holding)(nil),                     // 111: forestall.v1.Holding
-	(*Report)(nil),                      // 112: forestall.v1.Report
-	(*FailedCheck)(nil),                 // 113: forestall.v1.FailedCheck
-	(*TaskUpdate)(nil),                  // 114: forestall.v1.TaskUpdate
-	(*TakeoverFindings)(nil),            // 115: forestall.v1.TakeoverFindings
-	(*VMPaths)(nil),                     // 116: forestall.v1.VMPaths
-	(*ConnectResponse)(nil),             // 117: forestall.v1.ConnectResponse
-	(*Assignment)(nil),                  // 118: forestall.v1.Assignment
-	(*AvoidedEndpoint)(nil),             // 119: forestall.v1.AvoidedEndpoint
-	(*Member)(nil),                      // 120: forestall.v1.Member
-	(*DatabaseCopy)(nil),                // 121: forestall.v1.DatabaseCopy
-	(*AssignedResource)(nil),            // 122: forestall.v1.AssignedResource
-	(*Task)(nil),                        // 123: forestall.v1.Task
-	(*ReportAck)(nil),                   // 124: forestall.v1.ReportAck
-	(*Diversion)(nil),                   // 125: forestall.v1.Diversion
-	(*HandOver)(nil),                    // 126: forestall.v1.HandOver
-	(*ValidEpochs)(nil),                 // 127: forestall.v1.ValidEpochs
-	(*ValidEpoch)(nil),                  // 128: forestall.v1.ValidEpoch
-	(*NearShares)(nil),                  // 129: forestall.v1.NearShares
-	(*EndpointScore)(nil),               // 130: forestall.v1.EndpointScore
-	(*Redirect)(nil),                    // 131: forestall.v1.Redirect
-	(*RenewRequest)(nil),                // 132: forestall.v1.RenewRequest
-	(*RenewResponse)(nil),               // 133: forestall.v1.RenewResponse
-	(*KeepLeasesRequest)(nil),           // 134: forestall.v1.KeepLeasesRequest
-	(*KeepLeasesResponse)(nil),          // 135: forestall.v1.KeepLeasesResponse
-	(*PromiseRequest)(nil),              // 136: forestall.v1.PromiseRequest
-	(*PromiseResponse)(nil),             // 137: forestall.v1.PromiseResponse
-	(*AcquitRequest)(nil),               // 138: forestall.v1.AcquitRequest
-	(*AcquitResponse)(nil),              // 139: forestall.v1.AcquitResponse
-	(*BreakGlassRequest)(nil),           // 140: forestall.v1.BreakGlassRequest
-	(*BreakGlassResponse)(nil),          // 141: forestall.v1.BreakGlassResponse
-	(*StandsRequest)(nil),               // 142: forestall.v1.StandsRequest
-	(*StandsResponse)(nil),              // 143: forestall.v1.StandsResponse
-	nil,                                 // 144: forestall.v1.StartOperationRequest.WeightsEntry
-	nil,                                 // 145: forestall.v1.Hello.EpochsEntry
-	nil,                                 // 146: forestall.v1.Hello.LabelsEntry
-	nil,                                 // 147: forestall.v1.NearShares.SharesEntry
-	(*Observed)(nil),                    // 148: forestall.v1.Observed
-	(*durationpb.Duration)(nil),         // 149: google.protobuf.Duration
-	(*Hold)(nil),                        // 150: forestall.v1.Hold
-	(*Storm)(nil),                       // 151: forestall.v1.Storm
-	(*Server)(nil),                      // 152: forestall.v1.Server
-	(*timestamppb.Timestamp)(nil),       // 153: google.protobuf.Timestamp
-	(*Alert)(nil),                       // 154: forestall.v1.Alert
-	(*Environment)(nil),                 // 155: forestall.v1.Environment
-	(*Group)(nil),                       // 156: forestall.v1.Group
-	(*Decision)(nil),                    // 157: forestall.v1.Decision
-	(*Operation)(nil),                   // 158: forestall.v1.Operation
-	(*NeedlessMoves)(nil),               // 159: forestall.v1.NeedlessMoves
-	(*GroupSpec)(nil),                   // 160: forestall.v1.GroupSpec
-	(*SpecChange)(nil),                  // 161: forestall.v1.SpecChange
-	(*Resource)(nil),                    // 162: forestall.v1.Resource
-	(*RolloutSpec)(nil),                 // 163: forestall.v1.RolloutSpec
-	(*RestoreTarget)(nil),               // 164: forestall.v1.RestoreTarget
-	(*Outcome)(nil),                     // 165: forestall.v1.Outcome
-	(*Model)(nil),                       // 166: forestall.v1.Model
-	(*Alarm)(nil),                       // 167: forestall.v1.Alarm
-	(*FailureScore)(nil),                // 168: forestall.v1.FailureScore
-	(*Evidence)(nil),                    // 169: forestall.v1.Evidence
-	(*WatchedSeries)(nil),               // 170: forestall.v1.WatchedSeries
-	(*Node)(nil),                        // 171: forestall.v1.Node
-	(*LostWeight)(nil),                  // 172: forestall.v1.LostWeight
-	(*NearWork)(nil),                    // 173: forestall.v1.NearWork
-	(*Protection)(nil),                  // 174: forestall.v1.Protection
-	(*JoinToken)(nil),                   // 175: forestall.v1.JoinToken
-	(*Event)(nil),                       // 176: forestall.v1.Event
-	(*RouterStatus)(nil),                // 177: forestall.v1.RouterStatus
-	(*HostReport)(nil),                  // 178: forestall.v1.HostReport
-	(*ForecastReport)(nil),              // 179: forestall.v1.ForecastReport
-	(*NodeUsage)(nil),                   // 180: forestall.v1.NodeUsage
-	(*Heartbeat)(nil),                   // 181: forestall.v1.Heartbeat
-	(*RouteSummary)(nil),                // 182: forestall.v1.RouteSummary
-	(*Position)(nil),                    // 183: forestall.v1.Position
-	(*Route)(nil),                       // 184: forestall.v1.Route
-	(*Synchrony)(nil),                   // 185: forestall.v1.Synchrony
-	(*VMTask)(nil),                      // 186: forestall.v1.VMTask
-	(*ForecastAdjustments)(nil),         // 187: forestall.v1.ForecastAdjustments
-	(*WatchdogRequest)(nil),             // 188: forestall.v1.WatchdogRequest
-	(*WatchdogResponse)(nil),            // 189: forestall.v1.WatchdogResponse
-	(*ReleaseWatchdogRequest)(nil),      // 190: forestall.v1.ReleaseWatchdogRequest
-	(*ReleaseWatchdogResponse)(nil),     // 191: forestall.v1.ReleaseWatchdogResponse
+	(*DiscardKeptFilesRequest)(nil),     // 62: forestall.v1.DiscardKeptFilesRequest
+	(*DiscardKeptFilesResponse)(nil),    // 63: forestall.v1.DiscardKeptFilesResponse
+	(*ListServersRequest)(nil),          // 64: forestall.v1.ListServersRequest
+	(*ListServersResponse)(nil),         // 65: forestall.v1.ListServersResponse
+	(*RemoveServerRequest)(nil),         // 66: forestall.v1.RemoveServerRequest
+	(*RemoveServerResponse)(nil),        // 67: forestall.v1.RemoveServerResponse
+	(*TransferLeadershipRequest)(nil),   // 68: forestall.v1.TransferLeadershipRequest
+	(*TransferLeadershipResponse)(nil),  // 69: forestall.v1.TransferLeadershipResponse
+	(*RaiseFeatureVersionRequest)(nil),  // 70: forestall.v1.RaiseFeatureVersionRequest
+	(*RaiseFeatureVersionResponse)(nil), // 71: forestall.v1.RaiseFeatureVersionResponse
+	(*PlanRequest)(nil),                 // 72: forestall.v1.PlanRequest
+	(*PlanResponse)(nil),                // 73: forestall.v1.PlanResponse
+	(*ExplainRequest)(nil),              // 74: forestall.v1.ExplainRequest
+	(*ExplainResponse)(nil),             // 75: forestall.v1.ExplainResponse
+	(*ListDecisionsRequest)(nil),        // 76: forestall.v1.ListDecisionsRequest
+	(*ListDecisionsResponse)(nil),       // 77: forestall.v1.ListDecisionsResponse
+	(*ListHoldsRequest)(nil),            // 78: forestall.v1.ListHoldsRequest
+	(*ListHoldsResponse)(nil),           // 79: forestall.v1.ListHoldsResponse
+	(*SetHoldRequest)(nil),              // 80: forestall.v1.SetHoldRequest
+	(*SetHoldResponse)(nil),             // 81: forestall.v1.SetHoldResponse
+	(*LiftHoldRequest)(nil),             // 82: forestall.v1.LiftHoldRequest
+	(*LiftHoldResponse)(nil),            // 83: forestall.v1.LiftHoldResponse
+	(*ClearStormRequest)(nil),           // 84: forestall.v1.ClearStormRequest
+	(*ClearStormResponse)(nil),          // 85: forestall.v1.ClearStormResponse
+	(*CreateTokenRequest)(nil),          // 86: forestall.v1.CreateTokenRequest
+	(*CreateTokenResponse)(nil),         // 87: forestall.v1.CreateTokenResponse
+	(*ListTokensRequest)(nil),           // 88: forestall.v1.ListTokensRequest
+	(*ListTokensResponse)(nil),          // 89: forestall.v1.ListTokensResponse
+	(*RevokeTokenRequest)(nil),          // 90: forestall.v1.RevokeTokenRequest
+	(*RevokeTokenResponse)(nil),         // 91: forestall.v1.RevokeTokenResponse
+	(*SaveSnapshotRequest)(nil),         // 92: forestall.v1.SaveSnapshotRequest
+	(*SaveSnapshotResponse)(nil),        // 93: forestall.v1.SaveSnapshotResponse
+	(*StageSnapshotRequest)(nil),        // 94: forestall.v1.StageSnapshotRequest
+	(*StageSnapshotResponse)(nil),       // 95: forestall.v1.StageSnapshotResponse
+	(*RestoreSnapshotRequest)(nil),      // 96: forestall.v1.RestoreSnapshotRequest
+	(*RestoreSnapshotResponse)(nil),     // 97: forestall.v1.RestoreSnapshotResponse
+	(*Snapshot)(nil),                    // 98: forestall.v1.Snapshot
+	(*SnapshotGroup)(nil),               // 99: forestall.v1.SnapshotGroup
+	(*AcceptGroupRequest)(nil),          // 100: forestall.v1.AcceptGroupRequest
+	(*AcceptGroupResponse)(nil),         // 101: forestall.v1.AcceptGroupResponse
+	(*Finding)(nil),                     // 102: forestall.v1.Finding
+	(*WaiveNodeRequest)(nil),            // 103: forestall.v1.WaiveNodeRequest
+	(*WaiveNodeResponse)(nil),           // 104: forestall.v1.WaiveNodeResponse
+	(*ListEventsRequest)(nil),           // 105: forestall.v1.ListEventsRequest
+	(*ListEventsResponse)(nil),          // 106: forestall.v1.ListEventsResponse
+	(*WatchRequest)(nil),                // 107: forestall.v1.WatchRequest
+	(*WatchResponse)(nil),               // 108: forestall.v1.WatchResponse
+	(*EnrollRequest)(nil),               // 109: forestall.v1.EnrollRequest
+	(*EnrollResponse)(nil),              // 110: forestall.v1.EnrollResponse
+	(*ConnectRequest)(nil),              // 111: forestall.v1.ConnectRequest
+	(*Hello)(nil),                       // 112: forestall.v1.Hello
+	(*Holding)(nil),                     // 113: forestall.v1.Holding
+	(*Report)(nil),                      // 114: forestall.v1.Report
+	(*FailedCheck)(nil),                 // 115: forestall.v1.FailedCheck
+	(*TaskUpdate)(nil),                  // 116: forestall.v1.TaskUpdate
+	(*TakeoverFindings)(nil),            // 117: forestall.v1.TakeoverFindings
+	(*VMPaths)(nil),                     // 118: forestall.v1.VMPaths
+	(*ConnectResponse)(nil),             // 119: forestall.v1.ConnectResponse
+	(*Assignment)(nil),                  // 120: forestall.v1.Assignment
+	(*AvoidedEndpoint)(nil),             // 121: forestall.v1.AvoidedEndpoint
+	(*Member)(nil),                      // 122: forestall.v1.Member
+	(*DatabaseCopy)(nil),                // 123: forestall.v1.DatabaseCopy
+	(*AssignedResource)(nil),            // 124: forestall.v1.AssignedResource
+	(*Task)(nil),                        // 125: forestall.v1.Task
+	(*ReportAck)(nil),                   // 126: forestall.v1.ReportAck
+	(*Diversion)(nil),                   // 127: forestall.v1.Diversion
+	(*HandOver)(nil),                    // 128: forestall.v1.HandOver
+	(*ValidEpochs)(nil),                 // 129: forestall.v1.ValidEpochs
+	(*ValidEpoch)(nil),                  // 130: forestall.v1.ValidEpoch
+	(*NearShares)(nil),                  // 131: forestall.v1.NearShares
+	(*EndpointScore)(nil),               // 132: forestall.v1.EndpointScore
+	(*Redirect)(nil),                    // 133: forestall.v1.Redirect
+	(*RenewRequest)(nil),                // 134: forestall.v1.RenewRequest
+	(*RenewResponse)(nil),               // 135: forestall.v1.RenewResponse
+	(*KeepLeasesRequest)(nil),           // 136: forestall.v1.KeepLeasesRequest
+	(*KeepLeasesResponse)(nil),          // 137: forestall.v1.KeepLeasesResponse
+	(*PromiseRequest)(nil),              // 138: forestall.v1.PromiseRequest
+	(*PromiseResponse)(nil),             // 139: forestall.v1.PromiseResponse
+	(*AcquitRequest)(nil),               // 140: forestall.v1.AcquitRequest
+	(*AcquitResponse)(nil),              // 141: forestall.v1.AcquitResponse
+	(*BreakGlassRequest)(nil),           // 142: forestall.v1.BreakGlassRequest
+	(*BreakGlassResponse)(nil),          // 143: forestall.v1.BreakGlassResponse
+	(*StandsRequest)(nil),               // 144: forestall.v1.StandsRequest
+	(*StandsResponse)(nil),              // 145: forestall.v1.StandsResponse
+	nil,                                 // 146: forestall.v1.StartOperationRequest.WeightsEntry
+	nil,                                 // 147: forestall.v1.Hello.EpochsEntry
+	nil,                                 // 148: forestall.v1.Hello.LabelsEntry
+	nil,                                 // 149: forestall.v1.NearShares.SharesEntry
+	(*Observed)(nil),                    // 150: forestall.v1.Observed
+	(*durationpb.Duration)(nil),         // 151: google.protobuf.Duration
+	(*Hold)(nil),                        // 152: forestall.v1.Hold
+	(*Storm)(nil),                       // 153: forestall.v1.Storm
+	(*Server)(nil),                      // 154: forestall.v1.Server
+	(*timestamppb.Timestamp)(nil),       // 155: google.protobuf.Timestamp
+	(*Alert)(nil),                       // 156: forestall.v1.Alert
+	(*Environment)(nil),                 // 157: forestall.v1.Environment
+	(*Group)(nil),                       // 158: forestall.v1.Group
+	(*Decision)(nil),                    // 159: forestall.v1.Decision
+	(*Operation)(nil),                   // 160: forestall.v1.Operation
+	(*NeedlessMoves)(nil),               // 161: forestall.v1.NeedlessMoves
+	(*GroupSpec)(nil),                   // 162: forestall.v1.GroupSpec
+	(*SpecChange)(nil),                  // 163: forestall.v1.SpecChange
+	(*Resource)(nil),                    // 164: forestall.v1.Resource
+	(*RolloutSpec)(nil),                 // 165: forestall.v1.RolloutSpec
+	(*RestoreTarget)(nil),               // 166: forestall.v1.RestoreTarget
+	(*Outcome)(nil),                     // 167: forestall.v1.Outcome
+	(*Model)(nil),                       // 168: forestall.v1.Model
+	(*Alarm)(nil),                       // 169: forestall.v1.Alarm
+	(*FailureScore)(nil),                // 170: forestall.v1.FailureScore
+	(*Evidence)(nil),                    // 171: forestall.v1.Evidence
+	(*WatchedSeries)(nil),               // 172: forestall.v1.WatchedSeries
+	(*Node)(nil),                        // 173: forestall.v1.Node
+	(*KeptFiles)(nil),                   // 174: forestall.v1.KeptFiles
+	(*LostWeight)(nil),                  // 175: forestall.v1.LostWeight
+	(*NearWork)(nil),                    // 176: forestall.v1.NearWork
+	(*Protection)(nil),                  // 177: forestall.v1.Protection
+	(*JoinToken)(nil),                   // 178: forestall.v1.JoinToken
+	(*Event)(nil),                       // 179: forestall.v1.Event
+	(*RouterStatus)(nil),                // 180: forestall.v1.RouterStatus
+	(*HostReport)(nil),                  // 181: forestall.v1.HostReport
+	(*ForecastReport)(nil),              // 182: forestall.v1.ForecastReport
+	(*NodeUsage)(nil),                   // 183: forestall.v1.NodeUsage
+	(*Heartbeat)(nil),                   // 184: forestall.v1.Heartbeat
+	(*RouteSummary)(nil),                // 185: forestall.v1.RouteSummary
+	(*KeptReport)(nil),                  // 186: forestall.v1.KeptReport
+	(*Position)(nil),                    // 187: forestall.v1.Position
+	(*Route)(nil),                       // 188: forestall.v1.Route
+	(*Synchrony)(nil),                   // 189: forestall.v1.Synchrony
+	(*VMTask)(nil),                      // 190: forestall.v1.VMTask
+	(*ForecastAdjustments)(nil),         // 191: forestall.v1.ForecastAdjustments
+	(*WatchdogRequest)(nil),             // 192: forestall.v1.WatchdogRequest
+	(*WatchdogResponse)(nil),            // 193: forestall.v1.WatchdogResponse
+	(*ReleaseWatchdogRequest)(nil),      // 194: forestall.v1.ReleaseWatchdogRequest
+	(*ReleaseWatchdogResponse)(nil),     // 195: forestall.v1.ReleaseWatchdogResponse
 }
 var file_forestall_v1_forestall_proto_depIdxs = []int32{
-	148, // 0: forestall.v1.GetReplicationResponse.observed:type_name -> forestall.v1.Observed
-	149, // 1: forestall.v1.GetReplicationResponse.age:type_name -> google.protobuf.Duration
-	150, // 2: forestall.v1.GetStatusResponse.holds:type_name -> forestall.v1.Hold
-	151, // 3: forestall.v1.GetStatusResponse.storms:type_name -> forestall.v1.Storm
-	152, // 4: forestall.v1.GetStatusResponse.servers:type_name -> forestall.v1.Server
-	153, // 5: forestall.v1.GetStatusResponse.at:type_name -> google.protobuf.Timestamp
-	154, // 6: forestall.v1.GetStatusResponse.alert_list:type_name -> forestall.v1.Alert
+	150, // 0: forestall.v1.GetReplicationResponse.observed:type_name -> forestall.v1.Observed
+	151, // 1: forestall.v1.GetReplicationResponse.age:type_name -> google.protobuf.Duration
+	152, // 2: forestall.v1.GetStatusResponse.holds:type_name -> forestall.v1.Hold
+	153, // 3: forestall.v1.GetStatusResponse.storms:type_name -> forestall.v1.Storm
+	154, // 4: forestall.v1.GetStatusResponse.servers:type_name -> forestall.v1.Server
+	155, // 5: forestall.v1.GetStatusResponse.at:type_name -> google.protobuf.Timestamp
+	156, // 6: forestall.v1.GetStatusResponse.alert_list:type_name -> forestall.v1.Alert
 	11,  // 7: forestall.v1.GetStatusResponse.group_states:type_name -> forestall.v1.GroupsInState
 	11,  // 8: forestall.v1.GetStatusResponse.protection_states:type_name -> forestall.v1.GroupsInState
 	11,  // 9: forestall.v1.GetStatusResponse.config_states:type_name -> forestall.v1.GroupsInState
-	155, // 10: forestall.v1.ListEnvironmentsResponse.environments:type_name -> forestall.v1.Environment
-	155, // 11: forestall.v1.ApplyEnvironmentRequest.environment:type_name -> forestall.v1.Environment
-	155, // 12: forestall.v1.ApplyEnvironmentResponse.environment:type_name -> forestall.v1.Environment
-	156, // 13: forestall.v1.ListGroupsResponse.groups:type_name -> forestall.v1.Group
-	156, // 14: forestall.v1.GetGroupResponse.group:type_name -> forestall.v1.Group
-	157, // 15: forestall.v1.GetGroupResponse.decision:type_name -> forestall.v1.Decision
-	158, // 16: forestall.v1.GetGroupResponse.operations:type_name -> forestall.v1.Operation
-	159, // 17: forestall.v1.GetGroupResponse.needless:type_name -> forestall.v1.NeedlessMoves
-	160, // 18: forestall.v1.ApplyGroupRequest.spec:type_name -> forestall.v1.GroupSpec
-	156, // 19: forestall.v1.ApplyGroupResponse.group:type_name -> forestall.v1.Group
-	157, // 20: forestall.v1.ApplyGroupResponse.plan:type_name -> forestall.v1.Decision
-	161, // 21: forestall.v1.ApplyGroupResponse.changes:type_name -> forestall.v1.SpecChange
+	157, // 10: forestall.v1.ListEnvironmentsResponse.environments:type_name -> forestall.v1.Environment
+	157, // 11: forestall.v1.ApplyEnvironmentRequest.environment:type_name -> forestall.v1.Environment
+	157, // 12: forestall.v1.ApplyEnvironmentResponse.environment:type_name -> forestall.v1.Environment
+	158, // 13: forestall.v1.ListGroupsResponse.groups:type_name -> forestall.v1.Group
+	158, // 14: forestall.v1.GetGroupResponse.group:type_name -> forestall.v1.Group
+	159, // 15: forestall.v1.GetGroupResponse.decision:type_name -> forestall.v1.Decision
+	160, // 16: forestall.v1.GetGroupResponse.operations:type_name -> forestall.v1.Operation
+	161, // 17: forestall.v1.GetGroupResponse.needless:type_name -> forestall.v1.NeedlessMoves
+	162, // 18: forestall.v1.ApplyGroupRequest.spec:type_name -> forestall.v1.GroupSpec
+	158, // 19: forestall.v1.ApplyGroupResponse.group:type_name -> forestall.v1.Group
+	159, // 20: forestall.v1.ApplyGroupResponse.plan:type_name -> forestall.v1.Decision
+	163, // 21: forestall.v1.ApplyGroupResponse.changes:type_name -> forestall.v1.SpecChange
 	0,   // 22: forestall.v1.DeleteGroupRequest.disposition:type_name -> forestall.v1.Disposition
-	162, // 23: forestall.v1.DeleteGroupResponse.resources:type_name -> forestall.v1.Resource
-	158, // 24: forestall.v1.DeleteGroupResponse.operation:type_name -> forestall.v1.Operation
-	144, // 25: forestall.v1.StartOperationRequest.weights:type_name -> forestall.v1.StartOperationRequest.WeightsEntry
-	163, // 26: forestall.v1.StartOperationRequest.rollout:type_name -> forestall.v1.RolloutSpec
-	164, // 27: forestall.v1.StartOperationRequest.target:type_name -> forestall.v1.RestoreTarget
-	158, // 28: forestall.v1.StartOperationResponse.operation:type_name -> forestall.v1.Operation
-	157, // 29: forestall.v1.StartOperationResponse.decision:type_name -> forestall.v1.Decision
-	158, // 30: forestall.v1.ListOperationsResponse.operations:type_name -> forestall.v1.Operation
-	158, // 31: forestall.v1.GetOperationResponse.operation:type_name -> forestall.v1.Operation
-	157, // 32: forestall.v1.GetOperationResponse.decision:type_name -> forestall.v1.Decision
-	158, // 33: forestall.v1.ApproveOperationResponse.operation:type_name -> forestall.v1.Operation
-	158, // 34: forestall.v1.PauseOperationResponse.operation:type_name -> forestall.v1.Operation
-	158, // 35: forestall.v1.CancelOperationResponse.operation:type_name -> forestall.v1.Operation
-	165, // 36: forestall.v1.MarkOutcomeResponse.outcome:type_name -> forestall.v1.Outcome
-	166, // 37: forestall.v1.ListModelsResponse.models:type_name -> forestall.v1.Model
-	166, // 38: forestall.v1.GetModelResponse.model:type_name -> forestall.v1.Model
-	167, // 39: forestall.v1.GetModelResponse.alarms:type_name -> forestall.v1.Alarm
-	166, // 40: forestall.v1.AddModelResponse.model:type_name -> forestall.v1.Model
-	166, // 41: forestall.v1.PromoteModelResponse.model:type_name -> forestall.v1.Model
-	166, // 42: forestall.v1.DemoteModelResponse.model:type_name -> forestall.v1.Model
-	162, // 43: forestall.v1.ListResourcesResponse.resources:type_name -> forestall.v1.Resource
-	162, // 44: forestall.v1.GetResourceResponse.resource:type_name -> forestall.v1.Resource
-	168, // 45: forestall.v1.GetResourceResponse.score:type_name -> forestall.v1.FailureScore
-	169, // 46: forestall.v1.GetResourceResponse.evidence:type_name -> forestall.v1.Evidence
-	148, // 47: forestall.v1.GetResourceResponse.observed:type_name -> forestall.v1.Observed
-	170, // 48: forestall.v1.GetResourceResponse.watched:type_name -> forestall.v1.WatchedSeries
-	171, // 49: forestall.v1.ListNodesResponse.nodes:type_name -> forestall.v1.Node
-	171, // 50: forestall.v1.GetNodeResponse.node:type_name -> forestall.v1.Node
-	162, // 51: forestall.v1.GetNodeResponse.resources:type_name -> forestall.v1.Resource
-	150, // 52: forestall.v1.GetNodeResponse.holds:type_name -> forestall.v1.Hold
-	170, // 53: forestall.v1.GetNodeResponse.watched:type_name -> forestall.v1.WatchedSeries
-	152, // 54: forestall.v1.ListServersResponse.servers:type_name -> forestall.v1.Server
-	160, // 55: forestall.v1.PlanRequest.spec:type_name -> forestall.v1.GroupSpec
-	157, // 56: forestall.v1.PlanResponse.decisions:type_name -> forestall.v1.Decision
-	157, // 57: forestall.v1.ExplainResponse.decision:type_name -> forestall.v1.Decision
-	168, // 58: forestall.v1.ExplainResponse.scores:type_name -> forestall.v1.FailureScore
-	158, // 59: forestall.v1.ExplainResponse.operation:type_name -> forestall.v1.Operation
-	172, // 60: forestall.v1.ExplainResponse.lost_weights:type_name -> forestall.v1.LostWeight
-	173, // 61: forestall.v1.ExplainResponse.near:type_name -> forestall.v1.NearWork
-	159, // 62: forestall.v1.ExplainResponse.needless:type_name -> forestall.v1.NeedlessMoves
-	174, // 63: forestall.v1.ExplainResponse.protection:type_name -> forestall.v1.Protection
-	157, // 64: forestall.v1.ListDecisionsResponse.decisions:type_name -> forestall.v1.Decision
-	150, // 65: forestall.v1.ListHoldsResponse.holds:type_name -> forestall.v1.Hold
-	151, // 66: forestall.v1.ListHoldsResponse.storms:type_name -> forestall.v1.Storm
-	149, // 67: forestall.v1.SetHoldRequest.lasts:type_name -> google.protobuf.Duration
-	150, // 68: forestall.v1.SetHoldResponse.hold:type_name -> forestall.v1.Hold
-	149, // 69: forestall.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
-	175, // 70: forestall.v1.CreateTokenResponse.token:type_name -> forestall.v1.JoinToken
-	175, // 71: forestall.v1.ListTokensResponse.tokens:type_name -> forestall.v1.JoinToken
-	96,  // 72: forestall.v1.RestoreSnapshotResponse.snapshot:type_name -> forestall.v1.Snapshot
-	153, // 73: forestall.v1.Snapshot.at:type_name -> google.protobuf.Timestamp
-	97,  // 74: forestall.v1.Snapshot.groups:type_name -> forestall.v1.SnapshotGroup
-	100, // 75: forestall.v1.AcceptGroupResponse.findings:type_name -> forestall.v1.Finding
-	176, // 76: forestall.v1.ListEventsResponse.events:type_name -> forestall.v1.Event
-	176, // 77: forestall.v1.WatchResponse.event:type_name -> forestall.v1.Event
-	168, // 78: forestall.v1.WatchResponse.score:type_name -> forestall.v1.FailureScore
-	110, // 79: forestall.v1.ConnectRequest.hello:type_name -> forestall.v1.Hello
-	112, // 80: forestall.v1.ConnectRequest.report:type_name -> forestall.v1.Report
-	114, // 81: forestall.v1.ConnectRequest.task:type_name -> forestall.v1.TaskUpdate
-	111, // 82: forestall.v1.ConnectRequest.holding:type_name -> forestall.v1.Holding
-	145, // 83: forestall.v1.Hello.epochs:type_name -> forestall.v1.Hello.EpochsEntry
-	111, // 84: forestall.v1.Hello.holdings:type_name -> forestall.v1.Holding
-	146, // 85: forestall.v1.Hello.labels:type_name -> forestall.v1.Hello.LabelsEntry
-	162, // 86: forestall.v1.Holding.resource:type_name -> forestall.v1.Resource
-	153, // 87: forestall.v1.Report.at:type_name -> google.protobuf.Timestamp
-	169, // 88: forestall.v1.Report.evidence:type_name -> forestall.v1.Evidence
-	148, // 89: forestall.v1.Report.observed:type_name -> forestall.v1.Observed
-	177, // 90: forestall.v1.Report.routers:type_name -> forestall.v1.RouterStatus
-	178, // 91: forestall.v1.Report.host:type_name -> forestall.v1.HostReport
-	179, // 92: forestall.v1.Report.forecasts:type_name -> forestall.v1.ForecastReport
-	180, // 93: forestall.v1.Report.usage:type_name -> forestall.v1.NodeUsage
-	181, // 94: forestall.v1.Report.heartbeat:type_name -> forestall.v1.Heartbeat
-	182, // 95: forestall.v1.Report.route_summary:type_name -> forestall.v1.RouteSummary
-	181, // 96: forestall.v1.Report.cross_site_heartbeat:type_name -> forestall.v1.Heartbeat
-	113, // 97: forestall.v1.Report.failed_checks:type_name -> forestall.v1.FailedCheck
-	149, // 98: forestall.v1.TaskUpdate.took:type_name -> google.protobuf.Duration
-	183, // 99: forestall.v1.TaskUpdate.position:type_name -> forestall.v1.Position
-	115, // 100: forestall.v1.TaskUpdate.takeover:type_name -> forestall.v1.TakeoverFindings
-	149, // 101: forestall.v1.TaskUpdate.paused:type_name -> google.protobuf.Duration
-	116, // 102: forestall.v1.TakeoverFindings.paths:type_name -> forestall.v1.VMPaths
-	118, // 103: forestall.v1.ConnectResponse.assignment:type_name -> forestall.v1.Assignment
-	123, // 104: forestall.v1.ConnectResponse.task:type_name -> forestall.v1.Task
-	124, // 105: forestall.v1.ConnectResponse.ack:type_name -> forestall.v1.ReportAck
-	131, // 106: forestall.v1.ConnectResponse.redirect:type_name -> forestall.v1.Redirect
-	118, // 107: forestall.v1.ConnectResponse.cross_site:type_name -> forestall.v1.Assignment
-	127, // 108: forestall.v1.ConnectResponse.valid_epochs:type_name -> forestall.v1.ValidEpochs
-	122, // 109: forestall.v1.Assignment.resources:type_name -> forestall.v1.AssignedResource
-	184, // 110: forestall.v1.Assignment.routes:type_name -> forestall.v1.Route
-	149, // 111: forestall.v1.Assignment.evidence_ttl:type_name -> google.protobuf.Duration
-	120, // 112: forestall.v1.Assignment.members:type_name -> forestall.v1.Member
-	119, // 113: forestall.v1.Assignment.avoided:type_name -> forestall.v1.AvoidedEndpoint
-	121, // 114: forestall.v1.Member.copies:type_name -> forestall.v1.DatabaseCopy
-	162, // 115: forestall.v1.AssignedResource.resource:type_name -> forestall.v1.Resource
-	149, // 116: forestall.v1.Task.timeout:type_name -> google.protobuf.Duration
-	183, // 117: forestall.v1.Task.min_position:type_name -> forestall.v1.Position
-	185, // 118: forestall.v1.Task.sync:type_name -> forestall.v1.Synchrony
-	186, // 119: forestall.v1.Task.vm:type_name -> forestall.v1.VMTask
-	164, // 120: forestall.v1.Task.target:type_name -> forestall.v1.RestoreTarget
-	130, // 121: forestall.v1.ReportAck.scores:type_name -> forestall.v1.EndpointScore
-	129, // 122: forestall.v1.ReportAck.near:type_name -> forestall.v1.NearShares
-	126, // 123: forestall.v1.ReportAck.hand_overs:type_name -> forestall.v1.HandOver
-	125, // 124: forestall.v1.ReportAck.diversions:type_name -> forestall.v1.Diversion
-	187, // 125: forestall.v1.ReportAck.forecast_adjustments:type_name -> forestall.v1.ForecastAdjustments
-	128, // 126: forestall.v1.ValidEpochs.epochs:type_name -> forestall.v1.ValidEpoch
-	149, // 127: forestall.v1.ValidEpoch.ttl:type_name -> google.protobuf.Duration
-	147, // 128: forestall.v1.NearShares.shares:type_name -> forestall.v1.NearShares.SharesEntry
-	188, // 129: forestall.v1.RenewRequest.watchdog:type_name -> forestall.v1.WatchdogRequest
-	149, // 130: forestall.v1.RenewResponse.ttl:type_name -> google.protobuf.Duration
-	120, // 131: forestall.v1.RenewResponse.members:type_name -> forestall.v1.Member
-	189, // 132: forestall.v1.RenewResponse.watchdog:type_name -> forestall.v1.WatchdogResponse
-	132, // 133: forestall.v1.KeepLeasesRequest.renewals:type_name -> forestall.v1.RenewRequest
-	133, // 134: forestall.v1.KeepLeasesResponse.results:type_name -> forestall.v1.RenewResponse
-	149, // 135: forestall.v1.PromiseRequest.ttl:type_name -> google.protobuf.Duration
-	183, // 136: forestall.v1.PromiseRequest.position:type_name -> forestall.v1.Position
-	149, // 137: forestall.v1.StandsResponse.left:type_name -> google.protobuf.Duration
-	9,   // 138: forestall.v1.ControlPlane.GetStatus:input_type -> forestall.v1.GetStatusRequest
-	12,  // 139: forestall.v1.ControlPlane.ListEnvironments:input_type -> forestall.v1.ListEnvironmentsRequest
-	14,  // 140: forestall.v1.ControlPlane.ApplyEnvironment:input_type -> forestall.v1.ApplyEnvironmentRequest
-	16,  // 141: forestall.v1.ControlPlane.DeleteEnvironment:input_type -> forestall.v1.DeleteEnvironmentRequest
-	18,  // 142: forestall.v1.ControlPlane.ListGroups:input_type -> forestall.v1.ListGroupsRequest
-	20,  // 143: forestall.v1.ControlPlane.GetGroup:input_type -> forestall.v1.GetGroupRequest
-	22,  // 144: forestall.v1.ControlPlane.ApplyGroup:input_type -> forestall.v1.ApplyGroupRequest
-	24,  // 145: forestall.v1.ControlPlane.DeleteGroup:input_type -> forestall.v1.DeleteGroupRequest
-	26,  // 146: forestall.v1.ControlPlane.StartOperation:input_type -> forestall.v1.StartOperationRequest
-	28,  // 147: forestall.v1.ControlPlane.ListOperations:input_type -> forestall.v1.ListOperationsRequest
-	30,  // 148: forestall.v1.ControlPlane.GetOperation:input_type -> forestall.v1.GetOperationRequest
-	32,  // 149: forestall.v1.ControlPlane.ApproveOperation:input_type -> forestall.v1.ApproveOperationRequest
-	34,  // 150: forestall.v1.ControlPlane.PauseOperation:input_type -> forestall.v1.PauseOperationRequest
-	36,  // 151: forestall.v1.ControlPlane.CancelOperation:input_type -> forestall.v1.CancelOperationRequest
-	38,  // 152: forestall.v1.ControlPlane.MarkOutcome:input_type -> forestall.v1.MarkOutcomeRequest
-	40,  // 153: forestall.v1.ControlPlane.ListModels:input_type -> forestall.v1.ListModelsRequest
-	42,  // 154: forestall.v1.ControlPlane.GetModel:input_type -> forestall.v1.GetModelRequest
-	44,  // 155: forestall.v1.ControlPlane.AddModel:input_type -> forestall.v1.AddModelRequest
-	46,  // 156: forestall.v1.ControlPlane.PromoteModel:input_type -> forestall.v1.PromoteModelRequest
-	48,  // 157: forestall.v1.ControlPlane.DemoteModel:input_type -> forestall.v1.DemoteModelRequest
-	50,  // 158: forestall.v1.ControlPlane.ListResources:input_type -> forestall.v1.ListResourcesRequest
-	52,  // 159: forestall.v1.ControlPlane.GetResource:input_type -> forestall.v1.GetResourceRequest
-	54,  // 160: forestall.v1.ControlPlane.ListNodes:input_type -> forestall.v1.ListNodesRequest
-	56,  // 161: forestall.v1.ControlPlane.GetNode:input_type -> forestall.v1.GetNodeRequest
-	58,  // 162: forestall.v1.ControlPlane.RemoveNode:input_type -> forestall.v1.RemoveNodeRequest
-	60,  // 163: forestall.v1.ControlPlane.PowerOnNode:input_type -> forestall.v1.PowerOnNodeRequest
-	62,  // 164: forestall.v1.ControlPlane.ListServers:input_type -> forestall.v1.ListServersRequest
-	64,  // 165: forestall.v1.ControlPlane.RemoveServer:input_type -> forestall.v1.RemoveServerRequest
-	66,  // 166: forestall.v1.ControlPlane.TransferLeadership:input_type -> forestall.v1.TransferLeadershipRequest
-	68,  // 167: forestall.v1.ControlPlane.RaiseFeatureVersion:input_type -> forestall.v1.RaiseFeatureVersionRequest
-	70,  // 168: forestall.v1.ControlPlane.Plan:input_type -> forestall.v1.PlanRequest
-	72,  // 169: forestall.v1.ControlPlane.Explain:input_type -> forestall.v1.ExplainRequest
-	74,  // 170: forestall.v1.ControlPlane.ListDecisions:input_type -> forestall.v1.ListDecisionsRequest
-	76,  // 171: forestall.v1.ControlPlane.ListHolds:input_type -> forestall.v1.ListHoldsRequest
-	78,  // 172: forestall.v1.ControlPlane.SetHold:input_type -> forestall.v1.SetHoldRequest
-	80,  // 173: forestall.v1.ControlPlane.LiftHold:input_type -> forestall.v1.LiftHoldRequest
-	82,  // 174: forestall.v1.ControlPlane.ClearStorm:input_type -> forestall.v1.ClearStormRequest
-	84,  // 175: forestall.v1.ControlPlane.CreateToken:input_type -> forestall.v1.CreateTokenRequest
-	86,  // 176: forestall.v1.ControlPlane.ListTokens:input_type -> forestall.v1.ListTokensRequest
-	88,  // 177: forestall.v1.ControlPlane.RevokeToken:input_type -> forestall.v1.RevokeTokenRequest
-	103, // 178: forestall.v1.ControlPlane.ListEvents:input_type -> forestall.v1.ListEventsRequest
-	90,  // 179: forestall.v1.ControlPlane.SaveSnapshot:input_type -> forestall.v1.SaveSnapshotRequest
-	92,  // 180: forestall.v1.ControlPlane.StageSnapshot:input_type -> forestall.v1.StageSnapshotRequest
-	94,  // 181: forestall.v1.ControlPlane.RestoreSnapshot:input_type -> forestall.v1.RestoreSnapshotRequest
-	98,  // 182: forestall.v1.ControlPlane.AcceptGroup:input_type -> forestall.v1.AcceptGroupRequest
-	101, // 183: forestall.v1.ControlPlane.WaiveNode:input_type -> forestall.v1.WaiveNodeRequest
-	105, // 184: forestall.v1.ControlPlane.Watch:input_type -> forestall.v1.WatchRequest
-	107, // 185: forestall.v1.Enrollment.Enroll:input_type -> forestall.v1.EnrollRequest
-	109, // 186: forestall.v1.AgentLink.Connect:input_type -> forestall.v1.ConnectRequest
-	132, // 187: forestall.v1.AgentLink.Renew:input_type -> forestall.v1.RenewRequest
-	134, // 188: forestall.v1.AgentLink.KeepLeases:input_type -> forestall.v1.KeepLeasesRequest
-	1,   // 189: forestall.v1.AgentLink.FetchHistory:input_type -> forestall.v1.FetchHistoryRequest
-	136, // 190: forestall.v1.AgentPeer.Promise:input_type -> forestall.v1.PromiseRequest
-	138, // 191: forestall.v1.AgentPeer.Acquit:input_type -> forestall.v1.AcquitRequest
-	142, // 192: forestall.v1.AgentPeer.Stands:input_type -> forestall.v1.StandsRequest
-	140, // 193: forestall.v1.AgentPeer.BreakGlass:input_type -> forestall.v1.BreakGlassRequest
-	7,   // 194: forestall.v1.AgentPeer.GetReplication:input_type -> forestall.v1.GetReplicationRequest
-	190, // 195: forestall.v1.AgentPeer.ReleaseWatchdog:input_type -> forestall.v1.ReleaseWatchdogRequest
-	5,   // 196: forestall.v1.AgentPeer.GetMetrics:input_type -> forestall.v1.GetMetricsRequest
-	3,   // 197: forestall.v1.AgentPeer.GetGroupHistory:input_type -> forestall.v1.GetGroupHistoryRequest
-	10,  // 198: forestall.v1.ControlPlane.GetStatus:output_type -> forestall.v1.GetStatusResponse
-	13,  // 199: forestall.v1.ControlPlane.ListEnvironments:output_type -> forestall.v1.ListEnvironmentsResponse
-	15,  // 200: forestall.v1.ControlPlane.ApplyEnvironment:output_type -> forestall.v1.ApplyEnvironmentResponse
-	17,  // 201: forestall.v1.ControlPlane.DeleteEnvironment:output_type -> forestall.v1.DeleteEnvironmentResponse
-	19,  // 202: forestall.v1.ControlPlane.ListGroups:output_type -> forestall.v1.ListGroupsResponse
-	21,  // 203: forestall.v1.ControlPlane.GetGroup:output_type -> forestall.v1.GetGroupResponse
-	23,  // 204: forestall.v1.ControlPlane.ApplyGroup:output_type -> forestall.v1.ApplyGroupResponse
-	25,  // 205: forestall.v1.ControlPlane.DeleteGroup:output_type -> forestall.v1.DeleteGroupResponse
-	27,  // 206: forestall.v1.ControlPlane.StartOperation:output_type -> forestall.v1.StartOperationResponse
-	29,  // 207: forestall.v1.ControlPlane.ListOperations:output_type -> forestall.v1.ListOperationsResponse
-	31,  // 208: forestall.v1.ControlPlane.GetOperation:output_type -> forestall.v1.GetOperationResponse
-	33,  // 209: forestall.v1.ControlPlane.ApproveOperation:output_type -> forestall.v1.ApproveOperationResponse
-	35,  // 210: forestall.v1.ControlPlane.PauseOperation:output_type -> forestall.v1.PauseOperationResponse
-	37,  // 211: forestall.v1.ControlPlane.CancelOperation:output_type -> forestall.v1.CancelOperationResponse
-	39,  // 212: forestall.v1.ControlPlane.MarkOutcome:output_type -> forestall.v1.MarkOutcomeResponse
-	41,  // 213: forestall.v1.ControlPlane.ListModels:output_type -> forestall.v1.ListModelsResponse
-	43,  // 214: forestall.v1.ControlPlane.GetModel:output_type -> forestall.v1.GetModelResponse
-	45,  // 215: forestall.v1.ControlPlane.AddModel:output_type -> forestall.v1.AddModelResponse
-	47,  // 216: forestall.v1.ControlPlane.PromoteModel:output_type -> forestall.v1.PromoteModelResponse
-	49,  // 217: forestall.v1.ControlPlane.DemoteModel:output_type -> forestall.v1.DemoteModelResponse
-	51,  // 218: forestall.v1.ControlPlane.ListResources:output_type -> forestall.v1.ListResourcesResponse
-	53,  // 219: forestall.v1.ControlPlane.GetResource:output_type -> forestall.v1.GetResourceResponse
-	55,  // 220: forestall.v1.ControlPlane.ListNodes:output_type -> forestall.v1.ListNodesResponse
-	57,  // 221: forestall.v1.ControlPlane.GetNode:output_type -> forestall.v1.GetNodeResponse
-	59,  // 222: forestall.v1.ControlPlane.RemoveNode:output_type -> forestall.v1.RemoveNodeResponse
-	61,  // 223: forestall.v1.ControlPlane.PowerOnNode:output_type -> forestall.v1.PowerOnNodeResponse
-	63,  // 224: forestall.v1.ControlPlane.ListServers:output_type -> forestall.v1.ListServersResponse
-	65,  // 225: forestall.v1.ControlPlane.RemoveServer:output_type -> forestall.v1.RemoveServerResponse
-	67,  // 226: forestall.v1.ControlPlane.TransferLeadership:output_type -> forestall.v1.TransferLeadershipResponse
-	69,  // 227: forestall.v1.ControlPlane.RaiseFeatureVersion:output_type -> forestall.v1.RaiseFeatureVersionResponse
-	71,  // 228: forestall.v1.ControlPlane.Plan:output_type -> forestall.v1.PlanResponse
-	73,  // 229: forestall.v1.ControlPlane.Explain:output_type -> forestall.v1.ExplainResponse
-	75,  // 230: forestall.v1.ControlPlane.ListDecisions:output_type -> forestall.v1.ListDecisionsResponse
-	77,  // 231: forestall.v1.ControlPlane.ListHolds:output_type -> forestall.v1.ListHoldsResponse
-	79,  // 232: forestall.v1.ControlPlane.SetHold:output_type -> forestall.v1.SetHoldResponse
-	81,  // 233: forestall.v1.ControlPlane.LiftHold:output_type -> forestall.v1.LiftHoldResponse
-	83,  // 234: forestall.v1.ControlPlane.ClearStorm:output_type -> forestall.v1.ClearStormResponse
-	85,  // 235: forestall.v1.ControlPlane.CreateToken:output_type -> forestall.v1.CreateTokenResponse
-	87,  // 236: forestall.v1.ControlPlane.ListTokens:output_type -> forestall.v1.ListTokensResponse
-	89,  // 237: forestall.v1.ControlPlane.RevokeToken:output_type -> forestall.v1.RevokeTokenResponse
-	104, // 238: forestall.v1.ControlPlane.ListEvents:output_type -> forestall.v1.ListEventsResponse
-	91,  // 239: forestall.v1.ControlPlane.SaveSnapshot:output_type -> forestall.v1.SaveSnapshotResponse
-	93,  // 240: forestall.v1.ControlPlane.StageSnapshot:output_type -> forestall.v1.StageSnapshotResponse
-	95,  // 241: forestall.v1.ControlPlane.RestoreSnapshot:output_type -> forestall.v1.RestoreSnapshotResponse
-	99,  // 242: forestall.v1.ControlPlane.AcceptGroup:output_type -> forestall.v1.AcceptGroupResponse
-	102, // 243: forestall.v1.ControlPlane.WaiveNode:output_type -> forestall.v1.WaiveNodeResponse
-	106, // 244: forestall.v1.ControlPlane.Watch:output_type -> forestall.v1.WatchResponse
-	108, // 245: forestall.v1.Enrollment.Enroll:output_type -> forestall.v1.EnrollResponse
-	117, // 246: forestall.v1.AgentLink.Connect:output_type -> forestall.v1.ConnectResponse
-	133, // 247: forestall.v1.AgentLink.Renew:output_type -> forestall.v1.RenewResponse
-	135, // 248: forestall.v1.AgentLink.KeepLeases:output_type -> forestall.v1.KeepLeasesResponse
-	2,   // 249: forestall.v1.AgentLink.FetchHistory:output_type -> forestall.v1.FetchHistoryResponse
-	137, // 250: forestall.v1.AgentPeer.Promise:output_type -> forestall.v1.PromiseResponse
-	139, // 251: forestall.v1.AgentPeer.Acquit:output_type -> forestall.v1.AcquitResponse
-	143, // 252: forestall.v1.AgentPeer.Stands:output_type -> forestall.v1.StandsResponse
-	141, // 253: forestall.v1.AgentPeer.BreakGlass:output_type -> forestall.v1.BreakGlassResponse
-	8,   // 254: forestall.v1.AgentPeer.GetReplication:output_type -> forestall.v1.GetReplicationResponse
-	191, // 255: forestall.v1.AgentPeer.ReleaseWatchdog:output_type -> forestall.v1.ReleaseWatchdogResponse
-	6,   // 256: forestall.v1.AgentPeer.GetMetrics:output_type -> forestall.v1.GetMetricsResponse
-	4,   // 257: forestall.v1.AgentPeer.GetGroupHistory:output_type -> forestall.v1.GetGroupHistoryResponse
-	198, // [198:258] is the sub-list for method output_type
-	138, // [138:198] is the sub-list for method input_type
-	138, // [138:138] is the sub-list for extension type_name
-	138, // [138:138] is the sub-list for extension extendee
-	0,   // [0:138] is the sub-list for field type_name
+	164, // 23: forestall.v1.DeleteGroupResponse.resources:type_name -> forestall.v1.Resource
+	160, // 24: forestall.v1.DeleteGroupResponse.operation:type_name -> forestall.v1.Operation
+	146, // 25: forestall.v1.StartOperationRequest.weights:type_name -> forestall.v1.StartOperationRequest.WeightsEntry
+	165, // 26: forestall.v1.StartOperationRequest.rollout:type_name -> forestall.v1.RolloutSpec
+	166, // 27: forestall.v1.StartOperationRequest.target:type_name -> forestall.v1.RestoreTarget
+	160, // 28: forestall.v1.StartOperationResponse.operation:type_name -> forestall.v1.Operation
+	159, // 29: forestall.v1.StartOperationResponse.decision:type_name -> forestall.v1.Decision
+	160, // 30: forestall.v1.ListOperationsResponse.operations:type_name -> forestall.v1.Operation
+	160, // 31: forestall.v1.GetOperationResponse.operation:type_name -> forestall.v1.Operation
+	159, // 32: forestall.v1.GetOperationResponse.decision:type_name -> forestall.v1.Decision
+	160, // 33: forestall.v1.ApproveOperationResponse.operation:type_name -> forestall.v1.Operation
+	160, // 34: forestall.v1.PauseOperationResponse.operation:type_name -> forestall.v1.Operation
+	160, // 35: forestall.v1.CancelOperationResponse.operation:type_name -> forestall.v1.Operation
+	167, // 36: forestall.v1.MarkOutcomeResponse.outcome:type_name -> forestall.v1.Outcome
+	168, // 37: forestall.v1.ListModelsResponse.models:type_name -> forestall.v1.Model
+	168, // 38: forestall.v1.GetModelResponse.model:type_name -> forestall.v1.Model
+	169, // 39: forestall.v1.GetModelResponse.alarms:type_name -> forestall.v1.Alarm
+	168, // 40: forestall.v1.AddModelResponse.model:type_name -> forestall.v1.Model
+	168, // 41: forestall.v1.PromoteModelResponse.model:type_name -> forestall.v1.Model
+	168, // 42: forestall.v1.DemoteModelResponse.model:type_name -> forestall.v1.Model
+	164, // 43: forestall.v1.ListResourcesResponse.resources:type_name -> forestall.v1.Resource
+	164, // 44: forestall.v1.GetResourceResponse.resource:type_name -> forestall.v1.Resource
+	170, // 45: forestall.v1.GetResourceResponse.score:type_name -> forestall.v1.FailureScore
+	171, // 46: forestall.v1.GetResourceResponse.evidence:type_name -> forestall.v1.Evidence
+	150, // 47: forestall.v1.GetResourceResponse.observed:type_name -> forestall.v1.Observed
+	172, // 48: forestall.v1.GetResourceResponse.watched:type_name -> forestall.v1.WatchedSeries
+	173, // 49: forestall.v1.ListNodesResponse.nodes:type_name -> forestall.v1.Node
+	173, // 50: forestall.v1.GetNodeResponse.node:type_name -> forestall.v1.Node
+	164, // 51: forestall.v1.GetNodeResponse.resources:type_name -> forestall.v1.Resource
+	152, // 52: forestall.v1.GetNodeResponse.holds:type_name -> forestall.v1.Hold
+	172, // 53: forestall.v1.GetNodeResponse.watched:type_name -> forestall.v1.WatchedSeries
+	174, // 54: forestall.v1.DiscardKeptFilesResponse.files:type_name -> forestall.v1.KeptFiles
+	154, // 55: forestall.v1.ListServersResponse.servers:type_name -> forestall.v1.Server
+	162, // 56: forestall.v1.PlanRequest.spec:type_name -> forestall.v1.GroupSpec
+	159, // 57: forestall.v1.PlanResponse.decisions:type_name -> forestall.v1.Decision
+	159, // 58: forestall.v1.ExplainResponse.decision:type_name -> forestall.v1.Decision
+	170, // 59: forestall.v1.ExplainResponse.scores:type_name -> forestall.v1.FailureScore
+	160, // 60: forestall.v1.ExplainResponse.operation:type_name -> forestall.v1.Operation
+	175, // 61: forestall.v1.ExplainResponse.lost_weights:type_name -> forestall.v1.LostWeight
+	176, // 62: forestall.v1.ExplainResponse.near:type_name -> forestall.v1.NearWork
+	161, // 63: forestall.v1.ExplainResponse.needless:type_name -> forestall.v1.NeedlessMoves
+	177, // 64: forestall.v1.ExplainResponse.protection:type_name -> forestall.v1.Protection
+	159, // 65: forestall.v1.ListDecisionsResponse.decisions:type_name -> forestall.v1.Decision
+	152, // 66: forestall.v1.ListHoldsResponse.holds:type_name -> forestall.v1.Hold
+	153, // 67: forestall.v1.ListHoldsResponse.storms:type_name -> forestall.v1.Storm
+	151, // 68: forestall.v1.SetHoldRequest.lasts:type_name -> google.protobuf.Duration
+	152, // 69: forestall.v1.SetHoldResponse.hold:type_name -> forestall.v1.Hold
+	151, // 70: forestall.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	178, // 71: forestall.v1.CreateTokenResponse.token:type_name -> forestall.v1.JoinToken
+	178, // 72: forestall.v1.ListTokensResponse.tokens:type_name -> forestall.v1.JoinToken
+	98,  // 73: forestall.v1.RestoreSnapshotResponse.snapshot:type_name -> forestall.v1.Snapshot
+	155, // 74: forestall.v1.Snapshot.at:type_name -> google.protobuf.Timestamp
+	99,  // 75: forestall.v1.Snapshot.groups:type_name -> forestall.v1.SnapshotGroup
+	102, // 76: forestall.v1.AcceptGroupResponse.findings:type_name -> forestall.v1.Finding
+	179, // 77: forestall.v1.ListEventsResponse.events:type_name -> forestall.v1.Event
+	179, // 78: forestall.v1.WatchResponse.event:type_name -> forestall.v1.Event
+	170, // 79: forestall.v1.WatchResponse.score:type_name -> forestall.v1.FailureScore
+	112, // 80: forestall.v1.ConnectRequest.hello:type_name -> forestall.v1.Hello
+	114, // 81: forestall.v1.ConnectRequest.report:type_name -> forestall.v1.Report
+	116, // 82: forestall.v1.ConnectRequest.task:type_name -> forestall.v1.TaskUpdate
+	113, // 83: forestall.v1.ConnectRequest.holding:type_name -> forestall.v1.Holding
+	147, // 84: forestall.v1.Hello.epochs:type_name -> forestall.v1.Hello.EpochsEntry
+	113, // 85: forestall.v1.Hello.holdings:type_name -> forestall.v1.Holding
+	148, // 86: forestall.v1.Hello.labels:type_name -> forestall.v1.Hello.LabelsEntry
+	164, // 87: forestall.v1.Holding.resource:type_name -> forestall.v1.Resource
+	155, // 88: forestall.v1.Report.at:type_name -> google.protobuf.Timestamp
+	171, // 89: forestall.v1.Report.evidence:type_name -> forestall.v1.Evidence
+	150, // 90: forestall.v1.Report.observed:type_name -> forestall.v1.Observed
+	180, // 91: forestall.v1.Report.routers:type_name -> forestall.v1.RouterStatus
+	181, // 92: forestall.v1.Report.host:type_name -> forestall.v1.HostReport
+	182, // 93: forestall.v1.Report.forecasts:type_name -> forestall.v1.ForecastReport
+	183, // 94: forestall.v1.Report.usage:type_name -> forestall.v1.NodeUsage
+	184, // 95: forestall.v1.Report.heartbeat:type_name -> forestall.v1.Heartbeat
+	185, // 96: forestall.v1.Report.route_summary:type_name -> forestall.v1.RouteSummary
+	184, // 97: forestall.v1.Report.cross_site_heartbeat:type_name -> forestall.v1.Heartbeat
+	115, // 98: forestall.v1.Report.failed_checks:type_name -> forestall.v1.FailedCheck
+	186, // 99: forestall.v1.Report.kept:type_name -> forestall.v1.KeptReport
+	151, // 100: forestall.v1.TaskUpdate.took:type_name -> google.protobuf.Duration
+	187, // 101: forestall.v1.TaskUpdate.position:type_name -> forestall.v1.Position
+	117, // 102: forestall.v1.TaskUpdate.takeover:type_name -> forestall.v1.TakeoverFindings
+	151, // 103: forestall.v1.TaskUpdate.paused:type_name -> google.protobuf.Duration
+	118, // 104: forestall.v1.TakeoverFindings.paths:type_name -> forestall.v1.VMPaths
+	120, // 105: forestall.v1.ConnectResponse.assignment:type_name -> forestall.v1.Assignment
+	125, // 106: forestall.v1.ConnectResponse.task:type_name -> forestall.v1.Task
+	126, // 107: forestall.v1.ConnectResponse.ack:type_name -> forestall.v1.ReportAck
+	133, // 108: forestall.v1.ConnectResponse.redirect:type_name -> forestall.v1.Redirect
+	120, // 109: forestall.v1.ConnectResponse.cross_site:type_name -> forestall.v1.Assignment
+	129, // 110: forestall.v1.ConnectResponse.valid_epochs:type_name -> forestall.v1.ValidEpochs
+	124, // 111: forestall.v1.Assignment.resources:type_name -> forestall.v1.AssignedResource
+	188, // 112: forestall.v1.Assignment.routes:type_name -> forestall.v1.Route
+	151, // 113: forestall.v1.Assignment.evidence_ttl:type_name -> google.protobuf.Duration
+	122, // 114: forestall.v1.Assignment.members:type_name -> forestall.v1.Member
+	121, // 115: forestall.v1.Assignment.avoided:type_name -> forestall.v1.AvoidedEndpoint
+	123, // 116: forestall.v1.Member.copies:type_name -> forestall.v1.DatabaseCopy
+	164, // 117: forestall.v1.AssignedResource.resource:type_name -> forestall.v1.Resource
+	151, // 118: forestall.v1.Task.timeout:type_name -> google.protobuf.Duration
+	187, // 119: forestall.v1.Task.min_position:type_name -> forestall.v1.Position
+	189, // 120: forestall.v1.Task.sync:type_name -> forestall.v1.Synchrony
+	190, // 121: forestall.v1.Task.vm:type_name -> forestall.v1.VMTask
+	166, // 122: forestall.v1.Task.target:type_name -> forestall.v1.RestoreTarget
+	132, // 123: forestall.v1.ReportAck.scores:type_name -> forestall.v1.EndpointScore
+	131, // 124: forestall.v1.ReportAck.near:type_name -> forestall.v1.NearShares
+	128, // 125: forestall.v1.ReportAck.hand_overs:type_name -> forestall.v1.HandOver
+	127, // 126: forestall.v1.ReportAck.diversions:type_name -> forestall.v1.Diversion
+	191, // 127: forestall.v1.ReportAck.forecast_adjustments:type_name -> forestall.v1.ForecastAdjustments
+	130, // 128: forestall.v1.ValidEpochs.epochs:type_name -> forestall.v1.ValidEpoch
+	151, // 129: forestall.v1.ValidEpoch.ttl:type_name -> google.protobuf.Duration
+	149, // 130: forestall.v1.NearShares.shares:type_name -> forestall.v1.NearShares.SharesEntry
+	192, // 131: forestall.v1.RenewRequest.watchdog:type_name -> forestall.v1.WatchdogRequest
+	151, // 132: forestall.v1.RenewResponse.ttl:type_name -> google.protobuf.Duration
+	122, // 133: forestall.v1.RenewResponse.members:type_name -> forestall.v1.Member
+	193, // 134: forestall.v1.RenewResponse.watchdog:type_name -> forestall.v1.WatchdogResponse
+	134, // 135: forestall.v1.KeepLeasesRequest.renewals:type_name -> forestall.v1.RenewRequest
+	135, // 136: forestall.v1.KeepLeasesResponse.results:type_name -> forestall.v1.RenewResponse
+	151, // 137: forestall.v1.PromiseRequest.ttl:type_name -> google.protobuf.Duration
+	187, // 138: forestall.v1.PromiseRequest.position:type_name -> forestall.v1.Position
+	151, // 139: forestall.v1.StandsResponse.left:type_name -> google.protobuf.Duration
+	9,   // 140: forestall.v1.ControlPlane.GetStatus:input_type -> forestall.v1.GetStatusRequest
+	12,  // 141: forestall.v1.ControlPlane.ListEnvironments:input_type -> forestall.v1.ListEnvironmentsRequest
+	14,  // 142: forestall.v1.ControlPlane.ApplyEnvironment:input_type -> forestall.v1.ApplyEnvironmentRequest
+	16,  // 143: forestall.v1.ControlPlane.DeleteEnvironment:input_type -> forestall.v1.DeleteEnvironmentRequest
+	18,  // 144: forestall.v1.ControlPlane.ListGroups:input_type -> forestall.v1.ListGroupsRequest
+	20,  // 145: forestall.v1.ControlPlane.GetGroup:input_type -> forestall.v1.GetGroupRequest
+	22,  // 146: forestall.v1.ControlPlane.ApplyGroup:input_type -> forestall.v1.ApplyGroupRequest
+	24,  // 147: forestall.v1.ControlPlane.DeleteGroup:input_type -> forestall.v1.DeleteGroupRequest
+	26,  // 148: forestall.v1.ControlPlane.StartOperation:input_type -> forestall.v1.StartOperationRequest
+	28,  // 149: forestall.v1.ControlPlane.ListOperations:input_type -> forestall.v1.ListOperationsRequest
+	30,  // 150: forestall.v1.ControlPlane.GetOperation:input_type -> forestall.v1.GetOperationRequest
+	32,  // 151: forestall.v1.ControlPlane.ApproveOperation:input_type -> forestall.v1.ApproveOperationRequest
+	34,  // 152: forestall.v1.ControlPlane.PauseOperation:input_type -> forestall.v1.PauseOperationRequest
+	36,  // 153: forestall.v1.ControlPlane.CancelOperation:input_type -> forestall.v1.CancelOperationRequest
+	38,  // 154: forestall.v1.ControlPlane.MarkOutcome:input_type -> forestall.v1.MarkOutcomeRequest
+	40,  // 155: forestall.v1.ControlPlane.ListModels:input_type -> forestall.v1.ListModelsRequest
+	42,  // 156: forestall.v1.ControlPlane.GetModel:input_type -> forestall.v1.GetModelRequest
+	44,  // 157: forestall.v1.ControlPlane.AddModel:input_type -> forestall.v1.AddModelRequest
+	46,  // 158: forestall.v1.ControlPlane.PromoteModel:input_type -> forestall.v1.PromoteModelRequest
+	48,  // 159: forestall.v1.ControlPlane.DemoteModel:input_type -> forestall.v1.DemoteModelRequest
+	50,  // 160: forestall.v1.ControlPlane.ListResources:input_type -> forestall.v1.ListResourcesRequest
+	52,  // 161: forestall.v1.ControlPlane.GetResource:input_type -> forestall.v1.GetResourceRequest
+	54,  // 162: forestall.v1.ControlPlane.ListNodes:input_type -> forestall.v1.ListNodesRequest
+	56,  // 163: forestall.v1.ControlPlane.GetNode:input_type -> forestall.v1.GetNodeRequest
+	58,  // 164: forestall.v1.ControlPlane.RemoveNode:input_type -> forestall.v1.RemoveNodeRequest
+	60,  // 165: forestall.v1.ControlPlane.PowerOnNode:input_type -> forestall.v1.PowerOnNodeRequest
+	62,  // 166: forestall.v1.ControlPlane.DiscardKeptFiles:input_type -> forestall.v1.DiscardKeptFilesRequest
+	64,  // 167: forestall.v1.ControlPlane.ListServers:input_type -> forestall.v1.ListServersRequest
+	66,  // 168: forestall.v1.ControlPlane.RemoveServer:input_type -> forestall.v1.RemoveServerRequest
+	68,  // 169: forestall.v1.ControlPlane.TransferLeadership:input_type -> forestall.v1.TransferLeadershipRequest
+	70,  // 170: forestall.v1.ControlPlane.RaiseFeatureVersion:input_type -> forestall.v1.RaiseFeatureVersionRequest
+	72,  // 171: forestall.v1.ControlPlane.Plan:input_type -> forestall.v1.PlanRequest
+	74,  // 172: forestall.v1.ControlPlane.Explain:input_type -> forestall.v1.ExplainRequest
+	76,  // 173: forestall.v1.ControlPlane.ListDecisions:input_type -> forestall.v1.ListDecisionsRequest
+	78,  // 174: forestall.v1.ControlPlane.ListHolds:input_type -> forestall.v1.ListHoldsRequest
+	80,  // 175: forestall.v1.ControlPlane.SetHold:input_type -> forestall.v1.SetHoldRequest
+	82,  // 176: forestall.v1.ControlPlane.LiftHold:input_type -> forestall.v1.LiftHoldRequest
+	84,  // 177: forestall.v1.ControlPlane.ClearStorm:input_type -> forestall.v1.ClearStormRequest
+	86,  // 178: forestall.v1.ControlPlane.CreateToken:input_type -> forestall.v1.CreateTokenRequest
+	88,  // 179: forestall.v1.ControlPlane.ListTokens:input_type -> forestall.v1.ListTokensRequest
+	90,  // 180: forestall.v1.ControlPlane.RevokeToken:input_type -> forestall.v1.RevokeTokenRequest
+	105, // 181: forestall.v1.ControlPlane.ListEvents:input_type -> forestall.v1.ListEventsRequest
+	92,  // 182: forestall.v1.ControlPlane.SaveSnapshot:input_type -> forestall.v1.SaveSnapshotRequest
+	94,  // 183: forestall.v1.ControlPlane.StageSnapshot:input_type -> forestall.v1.StageSnapshotRequest
+	96,  // 184: forestall.v1.ControlPlane.RestoreSnapshot:input_type -> forestall.v1.RestoreSnapshotRequest
+	100, // 185: forestall.v1.ControlPlane.AcceptGroup:input_type -> forestall.v1.AcceptGroupRequest
+	103, // 186: forestall.v1.ControlPlane.WaiveNode:input_type -> forestall.v1.WaiveNodeRequest
+	107, // 187: forestall.v1.ControlPlane.Watch:input_type -> forestall.v1.WatchRequest
+	109, // 188: forestall.v1.Enrollment.Enroll:input_type -> forestall.v1.EnrollRequest
+	111, // 189: forestall.v1.AgentLink.Connect:input_type -> forestall.v1.ConnectRequest
+	134, // 190: forestall.v1.AgentLink.Renew:input_type -> forestall.v1.RenewRequest
+	136, // 191: forestall.v1.AgentLink.KeepLeases:input_type -> forestall.v1.KeepLeasesRequest
+	1,   // 192: forestall.v1.AgentLink.FetchHistory:input_type -> forestall.v1.FetchHistoryRequest
+	138, // 193: forestall.v1.AgentPeer.Promise:input_type -> forestall.v1.PromiseRequest
+	140, // 194: forestall.v1.AgentPeer.Acquit:input_type -> forestall.v1.AcquitRequest
+	144, // 195: forestall.v1.AgentPeer.Stands:input_type -> forestall.v1.StandsRequest
+	142, // 196: forestall.v1.AgentPeer.BreakGlass:input_type -> forestall.v1.BreakGlassRequest
+	7,   // 197: forestall.v1.AgentPeer.GetReplication:input_type -> forestall.v1.GetReplicationRequest
+	194, // 198: forestall.v1.AgentPeer.ReleaseWatchdog:input_type -> forestall.v1.ReleaseWatchdogRequest
+	5,   // 199: forestall.v1.AgentPeer.GetMetrics:input_type -> forestall.v1.GetMetricsRequest
+	3,   // 200: forestall.v1.AgentPeer.GetGroupHistory:input_type -> forestall.v1.GetGroupHistoryRequest
+	10,  // 201: forestall.v1.ControlPlane.GetStatus:output_type -> forestall.v1.GetStatusResponse
+	13,  // 202: forestall.v1.ControlPlane.ListEnvironments:output_type -> forestall.v1.ListEnvironmentsResponse
+	15,  // 203: forestall.v1.ControlPlane.ApplyEnvironment:output_type -> forestall.v1.ApplyEnvironmentResponse
+	17,  // 204: forestall.v1.ControlPlane.DeleteEnvironment:output_type -> forestall.v1.DeleteEnvironmentResponse
+	19,  // 205: forestall.v1.ControlPlane.ListGroups:output_type -> forestall.v1.ListGroupsResponse
+	21,  // 206: forestall.v1.ControlPlane.GetGroup:output_type -> forestall.v1.GetGroupResponse
+	23,  // 207: forestall.v1.ControlPlane.ApplyGroup:output_type -> forestall.v1.ApplyGroupResponse
+	25,  // 208: forestall.v1.ControlPlane.DeleteGroup:output_type -> forestall.v1.DeleteGroupResponse
+	27,  // 209: forestall.v1.ControlPlane.StartOperation:output_type -> forestall.v1.StartOperationResponse
+	29,  // 210: forestall.v1.ControlPlane.ListOperations:output_type -> forestall.v1.ListOperationsResponse
+	31,  // 211: forestall.v1.ControlPlane.GetOperation:output_type -> forestall.v1.GetOperationResponse
+	33,  // 212: forestall.v1.ControlPlane.ApproveOperation:output_type -> forestall.v1.ApproveOperationResponse
+	35,  // 213: forestall.v1.ControlPlane.PauseOperation:output_type -> forestall.v1.PauseOperationResponse
+	37,  // 214: forestall.v1.ControlPlane.CancelOperation:output_type -> forestall.v1.CancelOperationResponse
+	39,  // 215: forestall.v1.ControlPlane.MarkOutcome:output_type -> forestall.v1.MarkOutcomeResponse
+	41,  // 216: forestall.v1.ControlPlane.ListModels:output_type -> forestall.v1.ListModelsResponse
+	43,  // 217: forestall.v1.ControlPlane.GetModel:output_type -> forestall.v1.GetModelResponse
+	45,  // 218: forestall.v1.ControlPlane.AddModel:output_type -> forestall.v1.AddModelResponse
+	47,  // 219: forestall.v1.ControlPlane.PromoteModel:output_type -> forestall.v1.PromoteModelResponse
+	49,  // 220: forestall.v1.ControlPlane.DemoteModel:output_type -> forestall.v1.DemoteModelResponse
+	51,  // 221: forestall.v1.ControlPlane.ListResources:output_type -> forestall.v1.ListResourcesResponse
+	53,  // 222: forestall.v1.ControlPlane.GetResource:output_type -> forestall.v1.GetResourceResponse
+	55,  // 223: forestall.v1.ControlPlane.ListNodes:output_type -> forestall.v1.ListNodesResponse
+	57,  // 224: forestall.v1.ControlPlane.GetNode:output_type -> forestall.v1.GetNodeResponse
+	59,  // 225: forestall.v1.ControlPlane.RemoveNode:output_type -> forestall.v1.RemoveNodeResponse
+	61,  // 226: forestall.v1.ControlPlane.PowerOnNode:output_type -> forestall.v1.PowerOnNodeResponse
+	63,  // 227: forestall.v1.ControlPlane.DiscardKeptFiles:output_type -> forestall.v1.DiscardKeptFilesResponse
+	65,  // 228: forestall.v1.ControlPlane.ListServers:output_type -> forestall.v1.ListServersResponse
+	67,  // 229: forestall.v1.ControlPlane.RemoveServer:output_type -> forestall.v1.RemoveServerResponse
+	69,  // 230: forestall.v1.ControlPlane.TransferLeadership:output_type -> forestall.v1.TransferLeadershipResponse
+	71,  // 231: forestall.v1.ControlPlane.RaiseFeatureVersion:output_type -> forestall.v1.RaiseFeatureVersionResponse
+	73,  // 232: forestall.v1.ControlPlane.Plan:output_type -> forestall.v1.PlanResponse
+	75,  // 233: forestall.v1.ControlPlane.Explain:output_type -> forestall.v1.ExplainResponse
+	77,  // 234: forestall.v1.ControlPlane.ListDecisions:output_type -> forestall.v1.ListDecisionsResponse
+	79,  // 235: forestall.v1.ControlPlane.ListHolds:output_type -> forestall.v1.ListHoldsResponse
+	81,  // 236: forestall.v1.ControlPlane.SetHold:output_type -> forestall.v1.SetHoldResponse
+	83,  // 237: forestall.v1.ControlPlane.LiftHold:output_type -> forestall.v1.LiftHoldResponse
+	85,  // 238: forestall.v1.ControlPlane.ClearStorm:output_type -> forestall.v1.ClearStormResponse
+	87,  // 239: forestall.v1.ControlPlane.CreateToken:output_type -> forestall.v1.CreateTokenResponse
+	89,  // 240: forestall.v1.ControlPlane.ListTokens:output_type -> forestall.v1.ListTokensResponse
+	91,  // 241: forestall.v1.ControlPlane.RevokeToken:output_type -> forestall.v1.RevokeTokenResponse
+	106, // 242: forestall.v1.ControlPlane.ListEvents:output_type -> forestall.v1.ListEventsResponse
+	93,  // 243: forestall.v1.ControlPlane.SaveSnapshot:output_type -> forestall.v1.SaveSnapshotResponse
+	95,  // 244: forestall.v1.ControlPlane.StageSnapshot:output_type -> forestall.v1.StageSnapshotResponse
+	97,  // 245: forestall.v1.ControlPlane.RestoreSnapshot:output_type -> forestall.v1.RestoreSnapshotResponse
+	101, // 246: forestall.v1.ControlPlane.AcceptGroup:output_type -> forestall.v1.AcceptGroupResponse
+	104, // 247: forestall.v1.ControlPlane.WaiveNode:output_type -> forestall.v1.WaiveNodeResponse
+	108, // 248: forestall.v1.ControlPlane.Watch:output_type -> forestall.v1.WatchResponse
+	110, // 249: forestall.v1.Enrollment.Enroll:output_type -> forestall.v1.EnrollResponse
+	119, // 250: forestall.v1.AgentLink.Connect:output_type -> forestall.v1.ConnectResponse
+	135, // 251: forestall.v1.AgentLink.Renew:output_type -> forestall.v1.RenewResponse
+	137, // 252: forestall.v1.AgentLink.KeepLeases:output_type -> forestall.v1.KeepLeasesResponse
+	2,   // 253: forestall.v1.AgentLink.FetchHistory:output_type -> forestall.v1.FetchHistoryResponse
+	139, // 254: forestall.v1.AgentPeer.Promise:output_type -> forestall.v1.PromiseResponse
+	141, // 255: forestall.v1.AgentPeer.Acquit:output_type -> forestall.v1.AcquitResponse
+	145, // 256: forestall.v1.AgentPeer.Stands:output_type -> forestall.v1.StandsResponse
+	143, // 257: forestall.v1.AgentPeer.BreakGlass:output_type -> forestall.v1.BreakGlassResponse
+	8,   // 258: forestall.v1.AgentPeer.GetReplication:output_type -> forestall.v1.GetReplicationResponse
+	195, // 259: forestall.v1.AgentPeer.ReleaseWatchdog:output_type -> forestall.v1.ReleaseWatchdogResponse
+	6,   // 260: forestall.v1.AgentPeer.GetMetrics:output_type -> forestall.v1.GetMetricsResponse
+	4,   // 261: forestall.v1.AgentPeer.GetGroupHistory:output_type -> forestall.v1.GetGroupHistoryResponse
+	201, // [201:262] is the sub-list for method output_type
+	140, // [140:201] is the sub-list for method input_type
+	140, // [140:140] is the sub-list for extension type_name
+	140, // [140:140] is the sub-list for extension extendee
+	0,   // [0:140] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_forestall_proto_init() }
@@ -11119,18 +11284,18 @@ func file_forestall_v1_forestall_proto_init() {
 	file_forestall_v1_types_proto_init()
 	file_forestall_v1_watchdog_proto_init()
 	file_forestall_v1_forestall_proto_msgTypes[9].OneofWrappers = []any{}
-	file_forestall_v1_forestall_proto_msgTypes[105].OneofWrappers = []any{
+	file_forestall_v1_forestall_proto_msgTypes[107].OneofWrappers = []any{
 		(*WatchResponse_Event)(nil),
 		(*WatchResponse_Score)(nil),
 		(*WatchResponse_Resync)(nil),
 	}
-	file_forestall_v1_forestall_proto_msgTypes[108].OneofWrappers = []any{
+	file_forestall_v1_forestall_proto_msgTypes[110].OneofWrappers = []any{
 		(*ConnectRequest_Hello)(nil),
 		(*ConnectRequest_Report)(nil),
 		(*ConnectRequest_Task)(nil),
 		(*ConnectRequest_Holding)(nil),
 	}
-	file_forestall_v1_forestall_proto_msgTypes[116].OneofWrappers = []any{
+	file_forestall_v1_forestall_proto_msgTypes[118].OneofWrappers = []any{
 		(*ConnectResponse_Assignment)(nil),
 		(*ConnectResponse_Task)(nil),
 		(*ConnectResponse_Ack)(nil),
@@ -11144,7 +11309,7 @@ func file_forestall_v1_forestall_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forestall_v1_forestall_proto_rawDesc), len(file_forestall_v1_forestall_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   147,
+			NumMessages:   149,
 			NumExtensions: 0,
 			NumServices:   4,
 		},

@@ -45,6 +45,7 @@ const (
 	ControlPlane_GetNode_FullMethodName             = "/forestall.v1.ControlPlane/GetNode"
 	ControlPlane_RemoveNode_FullMethodName          = "/forestall.v1.ControlPlane/RemoveNode"
 	ControlPlane_PowerOnNode_FullMethodName         = "/forestall.v1.ControlPlane/PowerOnNode"
+	ControlPlane_DiscardKeptFiles_FullMethodName    = "/forestall.v1.ControlPlane/DiscardKeptFiles"
 	ControlPlane_ListServers_FullMethodName         = "/forestall.v1.ControlPlane/ListServers"
 	ControlPlane_RemoveServer_FullMethodName        = "/forestall.v1.ControlPlane/RemoveServer"
 	ControlPlane_TransferLeadership_FullMethodName  = "/forestall.v1.ControlPlane/TransferLeadership"
@@ -136,6 +137,8 @@ type ControlPlaneClient interface {
 	RemoveNode(ctx context.Context, in *RemoveNodeRequest, opts ...grpc.CallOption) (*RemoveNodeResponse, error)
 	// PowerOnNode has the leader power a host on through its fence devices.
 	PowerOnNode(ctx context.Context, in *PowerOnNodeRequest, opts ...grpc.CallOption) (*PowerOnNodeResponse, error)
+	// DiscardKeptFiles permanently deletes an entry of Node.kept_files.
+	DiscardKeptFiles(ctx context.Context, in *DiscardKeptFilesRequest, opts ...grpc.CallOption) (*DiscardKeptFilesResponse, error)
 	// ListServers lists the members of the Raft cluster.
 	ListServers(ctx context.Context, in *ListServersRequest, opts ...grpc.CallOption) (*ListServersResponse, error)
 	// RemoveServer removes a server from the Raft cluster.
@@ -455,6 +458,16 @@ func (c *controlPlaneClient) PowerOnNode(ctx context.Context, in *PowerOnNodeReq
 	return out, nil
 }
 
+func (c *controlPlaneClient) DiscardKeptFiles(ctx context.Context, in *DiscardKeptFilesRequest, opts ...grpc.CallOption) (*DiscardKeptFilesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(DiscardKeptFilesResponse)
+	err := c.cc.Invoke(ctx, ControlPlane_DiscardKeptFiles_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *controlPlaneClient) ListServers(ctx context.Context, in *ListServersRequest, opts ...grpc.CallOption) (*ListServersResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListServersResponse)
@@ -751,6 +764,8 @@ type ControlPlaneServer interface {
 	RemoveNode(context.Context, *RemoveNodeRequest) (*RemoveNodeResponse, error)
 	// PowerOnNode has the leader power a host on through its fence devices.
 	PowerOnNode(context.Context, *PowerOnNodeRequest) (*PowerOnNodeResponse, error)
+	// DiscardKeptFiles permanently deletes an entry of Node.kept_files.
+	DiscardKeptFiles(context.Context, *DiscardKeptFilesRequest) (*DiscardKeptFilesResponse, error)
 	// ListServers lists the members of the Raft cluster.
 	ListServers(context.Context, *ListServersRequest) (*ListServersResponse, error)
 	// RemoveServer removes a server from the Raft cluster.
@@ -887,6 +902,9 @@ func (UnimplementedControlPlaneServer) RemoveNode(context.Context, *RemoveNodeRe
 }
 func (UnimplementedControlPlaneServer) PowerOnNode(context.Context, *PowerOnNodeRequest) (*PowerOnNodeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method PowerOnNode not implemented")
+}
+func (UnimplementedControlPlaneServer) DiscardKeptFiles(context.Context, *DiscardKeptFilesRequest) (*DiscardKeptFilesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method DiscardKeptFiles not implemented")
 }
 func (UnimplementedControlPlaneServer) ListServers(context.Context, *ListServersRequest) (*ListServersResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListServers not implemented")
@@ -1440,6 +1458,24 @@ func _ControlPlane_PowerOnNode_Handler(srv interface{}, ctx context.Context, dec
 	return interceptor(ctx, in, info, handler)
 }
 
+func _ControlPlane_DiscardKeptFiles_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DiscardKeptFilesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlPlaneServer).DiscardKeptFiles(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ControlPlane_DiscardKeptFiles_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlPlaneServer).DiscardKeptFiles(ctx, req.(*DiscardKeptFilesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _ControlPlane_ListServers_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ListServersRequest)
 	if err := dec(in); err != nil {
@@ -1914,6 +1950,10 @@ var ControlPlane_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "PowerOnNode",
 			Handler:    _ControlPlane_PowerOnNode_Handler,
+		},
+		{
+			MethodName: "DiscardKeptFiles",
+			Handler:    _ControlPlane_DiscardKeptFiles_Handler,
 		},
 		{
 			MethodName: "ListServers",

@@ -562,7 +562,8 @@ type Node struct {
 	Labels        map[string]string `protobuf:"bytes,340,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	ShuttingDown  bool              `protobuf:"varint,320,opt,name=shutting_down,json=shuttingDown,proto3" json:"shutting_down,omitempty"` // the host is shutting down and handing over its work; only the leader sets this
 	UsedSlots     int32             `protobuf:"varint,400,opt,name=used_slots,json=usedSlots,proto3" json:"used_slots,omitempty"`
-	Usage         *NodeUsage        `protobuf:"bytes,401,opt,name=usage,proto3" json:"usage,omitempty"` // absent if the agent is not reporting it; only the leader sets this
+	Usage         *NodeUsage        `protobuf:"bytes,401,opt,name=usage,proto3" json:"usage,omitempty"`                          // absent if the agent is not reporting it; only the leader sets this
+	KeptFiles     []*KeptFiles      `protobuf:"bytes,810,rep,name=kept_files,json=keptFiles,proto3" json:"kept_files,omitempty"` // only the leader sets this
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -786,6 +787,13 @@ func (x *Node) GetUsage() *NodeUsage {
 	return nil
 }
 
+func (x *Node) GetKeptFiles() []*KeptFiles {
+	if x != nil {
+		return x.KeptFiles
+	}
+	return nil
+}
+
 // NodeUsage is the load of a host. A total is 0 if it is unknown.
 type NodeUsage struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
@@ -895,6 +903,7 @@ type GroupSpec struct {
 	RoleChecks    *RoleChecksSpec        `protobuf:"bytes,360,opt,name=role_checks,json=roleChecks,proto3" json:"role_checks,omitempty"`
 	StartTimeout  *durationpb.Duration   `protobuf:"bytes,34,opt,name=start_timeout,json=startTimeout,proto3" json:"start_timeout,omitempty"` // how long a process or unit may take to become ready
 	State         string                 `protobuf:"bytes,35,opt,name=state,proto3" json:"state,omitempty"`                                   // of a service: running (the default) or stopped
+	ScratchData   bool                   `protobuf:"varint,810,opt,name=scratch_data,json=scratchData,proto3" json:"scratch_data,omitempty"`  // the files of a removed instance may be deleted
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1137,6 +1146,13 @@ func (x *GroupSpec) GetState() string {
 		return x.State
 	}
 	return ""
+}
+
+func (x *GroupSpec) GetScratchData() bool {
+	if x != nil {
+		return x.ScratchData
+	}
+	return false
 }
 
 // MonitoringSpec feeds data from other monitoring systems into the Failure Score.
@@ -4653,11 +4669,13 @@ type Group struct {
 	Revisions     *Revisions           `protobuf:"bytes,410,opt,name=revisions,proto3" json:"revisions,omitempty"`
 	Suspended     string               `protobuf:"bytes,411,opt,name=suspended,proto3" json:"suspended,omitempty"` // rollout that continues when the current operation has ended
 	Timing        *Timing              `protobuf:"bytes,420,opt,name=timing,proto3" json:"timing,omitempty"`
-	Tolerance     *durationpb.Duration `protobuf:"bytes,421,opt,name=tolerance,proto3" json:"tolerance,omitempty"`  // policy.on_failure.grace, or its default
-	Lease         *durationpb.Duration `protobuf:"bytes,422,opt,name=lease,proto3" json:"lease,omitempty"`          // length of the writer's lease; unset for a group without one
-	Instances     int32                `protobuf:"varint,423,opt,name=instances,proto3" json:"instances,omitempty"` // as in GroupSummary; 0 for a group that is stopped or being deleted
-	Serving       int32                `protobuf:"varint,424,opt,name=serving,proto3" json:"serving,omitempty"`     // as in GroupSummary
-	Fault         string               `protobuf:"bytes,425,opt,name=fault,proto3" json:"fault,omitempty"`          // as in GroupSummary
+	Tolerance     *durationpb.Duration `protobuf:"bytes,421,opt,name=tolerance,proto3" json:"tolerance,omitempty"`                        // policy.on_failure.grace, or its default
+	Lease         *durationpb.Duration `protobuf:"bytes,422,opt,name=lease,proto3" json:"lease,omitempty"`                                // length of the writer's lease; unset for a group without one
+	Instances     int32                `protobuf:"varint,423,opt,name=instances,proto3" json:"instances,omitempty"`                       // as in GroupSummary; 0 for a group that is stopped or being deleted
+	Serving       int32                `protobuf:"varint,424,opt,name=serving,proto3" json:"serving,omitempty"`                           // as in GroupSummary
+	Fault         string               `protobuf:"bytes,425,opt,name=fault,proto3" json:"fault,omitempty"`                                // as in GroupSummary
+	KeptFiles     []*KeptFiles         `protobuf:"bytes,810,rep,name=kept_files,json=keptFiles,proto3" json:"kept_files,omitempty"`       // only the leader sets this
+	DataWarning   string               `protobuf:"bytes,811,opt,name=data_warning,json=dataWarning,proto3" json:"data_warning,omitempty"` // set if a replacement would lack the files of an instance
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4954,6 +4972,20 @@ func (x *Group) GetServing() int32 {
 func (x *Group) GetFault() string {
 	if x != nil {
 		return x.Fault
+	}
+	return ""
+}
+
+func (x *Group) GetKeptFiles() []*KeptFiles {
+	if x != nil {
+		return x.KeptFiles
+	}
+	return nil
+}
+
+func (x *Group) GetDataWarning() string {
+	if x != nil {
+		return x.DataWarning
 	}
 	return ""
 }
@@ -5443,6 +5475,7 @@ type Resource struct {
 	Revision      int32             `protobuf:"varint,410,opt,name=revision,proto3" json:"revision,omitempty"`   // process configuration that it runs
 	Code          string            `protobuf:"bytes,420,opt,name=code,proto3" json:"code,omitempty"`            // classifies the reason: own-limit, or empty
 	Repair        *RepairFailure    `protobuf:"bytes,450,opt,name=repair,proto3" json:"repair,omitempty"`        // set from a failed rejoin until it is ready or active again
+	Traffic       string            `protobuf:"bytes,810,opt,name=traffic,proto3" json:"traffic,omitempty"`      // whether clients may have written to it: none, served, or empty if unknown
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5741,6 +5774,13 @@ func (x *Resource) GetRepair() *RepairFailure {
 		return x.Repair
 	}
 	return nil
+}
+
+func (x *Resource) GetTraffic() string {
+	if x != nil {
+		return x.Traffic
+	}
+	return ""
 }
 
 // The last failed attempt to make a copy of a database a standby again.
@@ -6401,6 +6441,160 @@ func (x *HostReport) GetWatchdog() *WatchdogCheck {
 	return nil
 }
 
+// KeptFiles is a file or directory that no active instance uses, and that may have no other copy.
+type KeptFiles struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"` // for DiscardKeptFiles; empty while the files belong to an existing resource
+	Node          string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
+	Group         string                 `protobuf:"bytes,3,opt,name=group,proto3" json:"group,omitempty"`
+	Resource      string                 `protobuf:"bytes,4,opt,name=resource,proto3" json:"resource,omitempty"`
+	Path          string                 `protobuf:"bytes,5,opt,name=path,proto3" json:"path,omitempty"`
+	Reason        string                 `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
+	Since         *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=since,proto3" json:"since,omitempty"`
+	Command       string                 `protobuf:"bytes,8,opt,name=command,proto3" json:"command,omitempty"` // the next command to run if the files are not needed
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeptFiles) Reset() {
+	*x = KeptFiles{}
+	mi := &file_forestall_v1_types_proto_msgTypes[61]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeptFiles) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeptFiles) ProtoMessage() {}
+
+func (x *KeptFiles) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[61]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeptFiles.ProtoReflect.Descriptor instead.
+func (*KeptFiles) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{61}
+}
+
+func (x *KeptFiles) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *KeptFiles) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *KeptFiles) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
+}
+
+func (x *KeptFiles) GetResource() string {
+	if x != nil {
+		return x.Resource
+	}
+	return ""
+}
+
+func (x *KeptFiles) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *KeptFiles) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *KeptFiles) GetSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Since
+	}
+	return nil
+}
+
+func (x *KeptFiles) GetCommand() string {
+	if x != nil {
+		return x.Command
+	}
+	return ""
+}
+
+// KeptReport lists the files that a node has set aside.
+type KeptReport struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Files         []*KeptFiles           `protobuf:"bytes,1,rep,name=files,proto3" json:"files,omitempty"`                                // the newest 200
+	ResourceDir   string                 `protobuf:"bytes,2,opt,name=resource_dir,json=resourceDir,proto3" json:"resource_dir,omitempty"` // the parent of the resources' directories
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeptReport) Reset() {
+	*x = KeptReport{}
+	mi := &file_forestall_v1_types_proto_msgTypes[62]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeptReport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeptReport) ProtoMessage() {}
+
+func (x *KeptReport) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[62]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeptReport.ProtoReflect.Descriptor instead.
+func (*KeptReport) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{62}
+}
+
+func (x *KeptReport) GetFiles() []*KeptFiles {
+	if x != nil {
+		return x.Files
+	}
+	return nil
+}
+
+func (x *KeptReport) GetResourceDir() string {
+	if x != nil {
+		return x.ResourceDir
+	}
+	return ""
+}
+
 // WatchdogCheck reports whether the guardian's watchdog works.
 type WatchdogCheck struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -6413,7 +6607,7 @@ type WatchdogCheck struct {
 
 func (x *WatchdogCheck) Reset() {
 	*x = WatchdogCheck{}
-	mi := &file_forestall_v1_types_proto_msgTypes[61]
+	mi := &file_forestall_v1_types_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6425,7 +6619,7 @@ func (x *WatchdogCheck) String() string {
 func (*WatchdogCheck) ProtoMessage() {}
 
 func (x *WatchdogCheck) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[61]
+	mi := &file_forestall_v1_types_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6438,7 +6632,7 @@ func (x *WatchdogCheck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchdogCheck.ProtoReflect.Descriptor instead.
 func (*WatchdogCheck) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{61}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *WatchdogCheck) GetDevice() string {
@@ -6475,7 +6669,7 @@ type ShadowScore struct {
 
 func (x *ShadowScore) Reset() {
 	*x = ShadowScore{}
-	mi := &file_forestall_v1_types_proto_msgTypes[62]
+	mi := &file_forestall_v1_types_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6487,7 +6681,7 @@ func (x *ShadowScore) String() string {
 func (*ShadowScore) ProtoMessage() {}
 
 func (x *ShadowScore) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[62]
+	mi := &file_forestall_v1_types_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6500,7 +6694,7 @@ func (x *ShadowScore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShadowScore.ProtoReflect.Descriptor instead.
 func (*ShadowScore) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{62}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *ShadowScore) GetModel() string {
@@ -6550,7 +6744,7 @@ type Contribution struct {
 
 func (x *Contribution) Reset() {
 	*x = Contribution{}
-	mi := &file_forestall_v1_types_proto_msgTypes[63]
+	mi := &file_forestall_v1_types_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6562,7 +6756,7 @@ func (x *Contribution) String() string {
 func (*Contribution) ProtoMessage() {}
 
 func (x *Contribution) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[63]
+	mi := &file_forestall_v1_types_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6575,7 +6769,7 @@ func (x *Contribution) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Contribution.ProtoReflect.Descriptor instead.
 func (*Contribution) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{63}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Contribution) GetSignal() string {
@@ -6639,7 +6833,7 @@ type Observed struct {
 
 func (x *Observed) Reset() {
 	*x = Observed{}
-	mi := &file_forestall_v1_types_proto_msgTypes[64]
+	mi := &file_forestall_v1_types_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6651,7 +6845,7 @@ func (x *Observed) String() string {
 func (*Observed) ProtoMessage() {}
 
 func (x *Observed) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[64]
+	mi := &file_forestall_v1_types_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6664,7 +6858,7 @@ func (x *Observed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Observed.ProtoReflect.Descriptor instead.
 func (*Observed) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{64}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Observed) GetResource() string {
@@ -6857,7 +7051,7 @@ type BrokenGlass struct {
 
 func (x *BrokenGlass) Reset() {
 	*x = BrokenGlass{}
-	mi := &file_forestall_v1_types_proto_msgTypes[65]
+	mi := &file_forestall_v1_types_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6869,7 +7063,7 @@ func (x *BrokenGlass) String() string {
 func (*BrokenGlass) ProtoMessage() {}
 
 func (x *BrokenGlass) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[65]
+	mi := &file_forestall_v1_types_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6882,7 +7076,7 @@ func (x *BrokenGlass) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrokenGlass.ProtoReflect.Descriptor instead.
 func (*BrokenGlass) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{65}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *BrokenGlass) GetId() string {
@@ -6949,7 +7143,7 @@ type DataState struct {
 
 func (x *DataState) Reset() {
 	*x = DataState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[66]
+	mi := &file_forestall_v1_types_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6961,7 +7155,7 @@ func (x *DataState) String() string {
 func (*DataState) ProtoMessage() {}
 
 func (x *DataState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[66]
+	mi := &file_forestall_v1_types_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6974,7 +7168,7 @@ func (x *DataState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DataState.ProtoReflect.Descriptor instead.
 func (*DataState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{66}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *DataState) GetRole() string {
@@ -7079,7 +7273,7 @@ type Synchrony struct {
 
 func (x *Synchrony) Reset() {
 	*x = Synchrony{}
-	mi := &file_forestall_v1_types_proto_msgTypes[67]
+	mi := &file_forestall_v1_types_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7091,7 +7285,7 @@ func (x *Synchrony) String() string {
 func (*Synchrony) ProtoMessage() {}
 
 func (x *Synchrony) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[67]
+	mi := &file_forestall_v1_types_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7104,7 +7298,7 @@ func (x *Synchrony) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Synchrony.ProtoReflect.Descriptor instead.
 func (*Synchrony) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{67}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Synchrony) GetK() int32 {
@@ -7132,7 +7326,7 @@ type Position struct {
 
 func (x *Position) Reset() {
 	*x = Position{}
-	mi := &file_forestall_v1_types_proto_msgTypes[68]
+	mi := &file_forestall_v1_types_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7144,7 +7338,7 @@ func (x *Position) String() string {
 func (*Position) ProtoMessage() {}
 
 func (x *Position) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[68]
+	mi := &file_forestall_v1_types_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7157,7 +7351,7 @@ func (x *Position) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Position.ProtoReflect.Descriptor instead.
 func (*Position) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{68}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Position) GetTimeline() uint32 {
@@ -7229,7 +7423,7 @@ type Operation struct {
 
 func (x *Operation) Reset() {
 	*x = Operation{}
-	mi := &file_forestall_v1_types_proto_msgTypes[69]
+	mi := &file_forestall_v1_types_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7241,7 +7435,7 @@ func (x *Operation) String() string {
 func (*Operation) ProtoMessage() {}
 
 func (x *Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[69]
+	mi := &file_forestall_v1_types_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7254,7 +7448,7 @@ func (x *Operation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operation.ProtoReflect.Descriptor instead.
 func (*Operation) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{69}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Operation) GetId() string {
@@ -7591,7 +7785,7 @@ type RolloutProgress struct {
 
 func (x *RolloutProgress) Reset() {
 	*x = RolloutProgress{}
-	mi := &file_forestall_v1_types_proto_msgTypes[70]
+	mi := &file_forestall_v1_types_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7603,7 +7797,7 @@ func (x *RolloutProgress) String() string {
 func (*RolloutProgress) ProtoMessage() {}
 
 func (x *RolloutProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[70]
+	mi := &file_forestall_v1_types_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7616,7 +7810,7 @@ func (x *RolloutProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutProgress.ProtoReflect.Descriptor instead.
 func (*RolloutProgress) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{70}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *RolloutProgress) GetFrom() *Version {
@@ -7700,7 +7894,7 @@ type Version struct {
 
 func (x *Version) Reset() {
 	*x = Version{}
-	mi := &file_forestall_v1_types_proto_msgTypes[71]
+	mi := &file_forestall_v1_types_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7712,7 +7906,7 @@ func (x *Version) String() string {
 func (*Version) ProtoMessage() {}
 
 func (x *Version) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[71]
+	mi := &file_forestall_v1_types_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7725,7 +7919,7 @@ func (x *Version) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Version.ProtoReflect.Descriptor instead.
 func (*Version) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{71}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Version) GetArtifact() string {
@@ -7756,7 +7950,7 @@ type Revisions struct {
 
 func (x *Revisions) Reset() {
 	*x = Revisions{}
-	mi := &file_forestall_v1_types_proto_msgTypes[72]
+	mi := &file_forestall_v1_types_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7768,7 +7962,7 @@ func (x *Revisions) String() string {
 func (*Revisions) ProtoMessage() {}
 
 func (x *Revisions) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[72]
+	mi := &file_forestall_v1_types_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7781,7 +7975,7 @@ func (x *Revisions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revisions.ProtoReflect.Descriptor instead.
 func (*Revisions) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{72}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Revisions) GetLatest() int32 {
@@ -7830,7 +8024,7 @@ type Revision struct {
 
 func (x *Revision) Reset() {
 	*x = Revision{}
-	mi := &file_forestall_v1_types_proto_msgTypes[73]
+	mi := &file_forestall_v1_types_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7842,7 +8036,7 @@ func (x *Revision) String() string {
 func (*Revision) ProtoMessage() {}
 
 func (x *Revision) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[73]
+	mi := &file_forestall_v1_types_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7855,7 +8049,7 @@ func (x *Revision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revision.ProtoReflect.Descriptor instead.
 func (*Revision) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{73}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Revision) GetNumber() int32 {
@@ -7887,7 +8081,7 @@ type ManualFailover struct {
 
 func (x *ManualFailover) Reset() {
 	*x = ManualFailover{}
-	mi := &file_forestall_v1_types_proto_msgTypes[74]
+	mi := &file_forestall_v1_types_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7899,7 +8093,7 @@ func (x *ManualFailover) String() string {
 func (*ManualFailover) ProtoMessage() {}
 
 func (x *ManualFailover) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[74]
+	mi := &file_forestall_v1_types_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7912,7 +8106,7 @@ func (x *ManualFailover) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManualFailover.ProtoReflect.Descriptor instead.
 func (*ManualFailover) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{74}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ManualFailover) GetAcceptDataLoss() bool {
@@ -7953,7 +8147,7 @@ type RolloutSpec struct {
 
 func (x *RolloutSpec) Reset() {
 	*x = RolloutSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[75]
+	mi := &file_forestall_v1_types_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7965,7 +8159,7 @@ func (x *RolloutSpec) String() string {
 func (*RolloutSpec) ProtoMessage() {}
 
 func (x *RolloutSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[75]
+	mi := &file_forestall_v1_types_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7978,7 +8172,7 @@ func (x *RolloutSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutSpec.ProtoReflect.Descriptor instead.
 func (*RolloutSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{75}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *RolloutSpec) GetArtifact() string {
@@ -8051,7 +8245,7 @@ type StepRecord struct {
 
 func (x *StepRecord) Reset() {
 	*x = StepRecord{}
-	mi := &file_forestall_v1_types_proto_msgTypes[76]
+	mi := &file_forestall_v1_types_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8063,7 +8257,7 @@ func (x *StepRecord) String() string {
 func (*StepRecord) ProtoMessage() {}
 
 func (x *StepRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[76]
+	mi := &file_forestall_v1_types_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8076,7 +8270,7 @@ func (x *StepRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepRecord.ProtoReflect.Descriptor instead.
 func (*StepRecord) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{76}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *StepRecord) GetName() string {
@@ -8133,7 +8327,7 @@ type Outcome struct {
 
 func (x *Outcome) Reset() {
 	*x = Outcome{}
-	mi := &file_forestall_v1_types_proto_msgTypes[77]
+	mi := &file_forestall_v1_types_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8145,7 +8339,7 @@ func (x *Outcome) String() string {
 func (*Outcome) ProtoMessage() {}
 
 func (x *Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[77]
+	mi := &file_forestall_v1_types_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8158,7 +8352,7 @@ func (x *Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outcome.ProtoReflect.Descriptor instead.
 func (*Outcome) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{77}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Outcome) GetLabel() string {
@@ -8221,7 +8415,7 @@ type Decision struct {
 
 func (x *Decision) Reset() {
 	*x = Decision{}
-	mi := &file_forestall_v1_types_proto_msgTypes[78]
+	mi := &file_forestall_v1_types_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8233,7 +8427,7 @@ func (x *Decision) String() string {
 func (*Decision) ProtoMessage() {}
 
 func (x *Decision) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[78]
+	mi := &file_forestall_v1_types_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8246,7 +8440,7 @@ func (x *Decision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Decision.ProtoReflect.Descriptor instead.
 func (*Decision) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{78}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *Decision) GetId() string {
@@ -8430,7 +8624,7 @@ type Guard struct {
 
 func (x *Guard) Reset() {
 	*x = Guard{}
-	mi := &file_forestall_v1_types_proto_msgTypes[79]
+	mi := &file_forestall_v1_types_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8442,7 +8636,7 @@ func (x *Guard) String() string {
 func (*Guard) ProtoMessage() {}
 
 func (x *Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[79]
+	mi := &file_forestall_v1_types_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8455,7 +8649,7 @@ func (x *Guard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Guard.ProtoReflect.Descriptor instead.
 func (*Guard) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{79}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Guard) GetName() string {
@@ -8509,7 +8703,7 @@ type Hold struct {
 
 func (x *Hold) Reset() {
 	*x = Hold{}
-	mi := &file_forestall_v1_types_proto_msgTypes[80]
+	mi := &file_forestall_v1_types_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8521,7 +8715,7 @@ func (x *Hold) String() string {
 func (*Hold) ProtoMessage() {}
 
 func (x *Hold) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[80]
+	mi := &file_forestall_v1_types_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8534,7 +8728,7 @@ func (x *Hold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hold.ProtoReflect.Descriptor instead.
 func (*Hold) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{80}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Hold) GetMode() string {
@@ -8605,7 +8799,7 @@ type Storm struct {
 
 func (x *Storm) Reset() {
 	*x = Storm{}
-	mi := &file_forestall_v1_types_proto_msgTypes[81]
+	mi := &file_forestall_v1_types_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8617,7 +8811,7 @@ func (x *Storm) String() string {
 func (*Storm) ProtoMessage() {}
 
 func (x *Storm) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[81]
+	mi := &file_forestall_v1_types_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8630,7 +8824,7 @@ func (x *Storm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Storm.ProtoReflect.Descriptor instead.
 func (*Storm) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{81}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Storm) GetEnvironment() string {
@@ -8684,7 +8878,7 @@ type Model struct {
 
 func (x *Model) Reset() {
 	*x = Model{}
-	mi := &file_forestall_v1_types_proto_msgTypes[82]
+	mi := &file_forestall_v1_types_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8696,7 +8890,7 @@ func (x *Model) String() string {
 func (*Model) ProtoMessage() {}
 
 func (x *Model) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[82]
+	mi := &file_forestall_v1_types_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8709,7 +8903,7 @@ func (x *Model) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Model.ProtoReflect.Descriptor instead.
 func (*Model) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{82}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Model) GetVersion() string {
@@ -8824,7 +9018,7 @@ type Promotion struct {
 
 func (x *Promotion) Reset() {
 	*x = Promotion{}
-	mi := &file_forestall_v1_types_proto_msgTypes[83]
+	mi := &file_forestall_v1_types_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8836,7 +9030,7 @@ func (x *Promotion) String() string {
 func (*Promotion) ProtoMessage() {}
 
 func (x *Promotion) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[83]
+	mi := &file_forestall_v1_types_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8849,7 +9043,7 @@ func (x *Promotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Promotion.ProtoReflect.Descriptor instead.
 func (*Promotion) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{83}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *Promotion) GetKnown() int32 {
@@ -8892,7 +9086,7 @@ type Tally struct {
 
 func (x *Tally) Reset() {
 	*x = Tally{}
-	mi := &file_forestall_v1_types_proto_msgTypes[84]
+	mi := &file_forestall_v1_types_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8904,7 +9098,7 @@ func (x *Tally) String() string {
 func (*Tally) ProtoMessage() {}
 
 func (x *Tally) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[84]
+	mi := &file_forestall_v1_types_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8917,7 +9111,7 @@ func (x *Tally) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tally.ProtoReflect.Descriptor instead.
 func (*Tally) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{84}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *Tally) GetAlarms() int32 {
@@ -9003,7 +9197,7 @@ type Alarm struct {
 
 func (x *Alarm) Reset() {
 	*x = Alarm{}
-	mi := &file_forestall_v1_types_proto_msgTypes[85]
+	mi := &file_forestall_v1_types_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9015,7 +9209,7 @@ func (x *Alarm) String() string {
 func (*Alarm) ProtoMessage() {}
 
 func (x *Alarm) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[85]
+	mi := &file_forestall_v1_types_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9028,7 +9222,7 @@ func (x *Alarm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alarm.ProtoReflect.Descriptor instead.
 func (*Alarm) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{85}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *Alarm) GetId() string {
@@ -9119,7 +9313,7 @@ type Alert struct {
 
 func (x *Alert) Reset() {
 	*x = Alert{}
-	mi := &file_forestall_v1_types_proto_msgTypes[86]
+	mi := &file_forestall_v1_types_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9131,7 +9325,7 @@ func (x *Alert) String() string {
 func (*Alert) ProtoMessage() {}
 
 func (x *Alert) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[86]
+	mi := &file_forestall_v1_types_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9144,7 +9338,7 @@ func (x *Alert) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alert.ProtoReflect.Descriptor instead.
 func (*Alert) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{86}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *Alert) GetName() string {
@@ -9223,7 +9417,7 @@ type Route struct {
 
 func (x *Route) Reset() {
 	*x = Route{}
-	mi := &file_forestall_v1_types_proto_msgTypes[87]
+	mi := &file_forestall_v1_types_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9235,7 +9429,7 @@ func (x *Route) String() string {
 func (*Route) ProtoMessage() {}
 
 func (x *Route) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[87]
+	mi := &file_forestall_v1_types_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9248,7 +9442,7 @@ func (x *Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Route.ProtoReflect.Descriptor instead.
 func (*Route) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{87}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Route) GetGroup() string {
@@ -9300,7 +9494,7 @@ type Endpoint struct {
 
 func (x *Endpoint) Reset() {
 	*x = Endpoint{}
-	mi := &file_forestall_v1_types_proto_msgTypes[88]
+	mi := &file_forestall_v1_types_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9312,7 +9506,7 @@ func (x *Endpoint) String() string {
 func (*Endpoint) ProtoMessage() {}
 
 func (x *Endpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[88]
+	mi := &file_forestall_v1_types_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9325,7 +9519,7 @@ func (x *Endpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Endpoint.ProtoReflect.Descriptor instead.
 func (*Endpoint) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{88}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *Endpoint) GetResource() string {
@@ -9387,7 +9581,7 @@ type RouterStatus struct {
 
 func (x *RouterStatus) Reset() {
 	*x = RouterStatus{}
-	mi := &file_forestall_v1_types_proto_msgTypes[89]
+	mi := &file_forestall_v1_types_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9399,7 +9593,7 @@ func (x *RouterStatus) String() string {
 func (*RouterStatus) ProtoMessage() {}
 
 func (x *RouterStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[89]
+	mi := &file_forestall_v1_types_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9412,7 +9606,7 @@ func (x *RouterStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterStatus.ProtoReflect.Descriptor instead.
 func (*RouterStatus) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{89}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *RouterStatus) GetGroup() string {
@@ -9491,7 +9685,7 @@ type ReadStatus struct {
 
 func (x *ReadStatus) Reset() {
 	*x = ReadStatus{}
-	mi := &file_forestall_v1_types_proto_msgTypes[90]
+	mi := &file_forestall_v1_types_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9503,7 +9697,7 @@ func (x *ReadStatus) String() string {
 func (*ReadStatus) ProtoMessage() {}
 
 func (x *ReadStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[90]
+	mi := &file_forestall_v1_types_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9516,7 +9710,7 @@ func (x *ReadStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadStatus.ProtoReflect.Descriptor instead.
 func (*ReadStatus) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{90}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *ReadStatus) GetResource() string {
@@ -9559,7 +9753,7 @@ type RouteFault struct {
 
 func (x *RouteFault) Reset() {
 	*x = RouteFault{}
-	mi := &file_forestall_v1_types_proto_msgTypes[91]
+	mi := &file_forestall_v1_types_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9571,7 +9765,7 @@ func (x *RouteFault) String() string {
 func (*RouteFault) ProtoMessage() {}
 
 func (x *RouteFault) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[91]
+	mi := &file_forestall_v1_types_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9584,7 +9778,7 @@ func (x *RouteFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteFault.ProtoReflect.Descriptor instead.
 func (*RouteFault) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{91}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *RouteFault) GetGroup() string {
@@ -9630,7 +9824,7 @@ type EndpointStatus struct {
 
 func (x *EndpointStatus) Reset() {
 	*x = EndpointStatus{}
-	mi := &file_forestall_v1_types_proto_msgTypes[92]
+	mi := &file_forestall_v1_types_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9642,7 +9836,7 @@ func (x *EndpointStatus) String() string {
 func (*EndpointStatus) ProtoMessage() {}
 
 func (x *EndpointStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[92]
+	mi := &file_forestall_v1_types_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9655,7 +9849,7 @@ func (x *EndpointStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointStatus.ProtoReflect.Descriptor instead.
 func (*EndpointStatus) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{92}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *EndpointStatus) GetResource() string {
@@ -9770,7 +9964,7 @@ type Copies struct {
 
 func (x *Copies) Reset() {
 	*x = Copies{}
-	mi := &file_forestall_v1_types_proto_msgTypes[93]
+	mi := &file_forestall_v1_types_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9782,7 +9976,7 @@ func (x *Copies) String() string {
 func (*Copies) ProtoMessage() {}
 
 func (x *Copies) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[93]
+	mi := &file_forestall_v1_types_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9795,7 +9989,7 @@ func (x *Copies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Copies.ProtoReflect.Descriptor instead.
 func (*Copies) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{93}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *Copies) GetTotal() uint64 {
@@ -9846,7 +10040,7 @@ type NeedlessMoves struct {
 
 func (x *NeedlessMoves) Reset() {
 	*x = NeedlessMoves{}
-	mi := &file_forestall_v1_types_proto_msgTypes[94]
+	mi := &file_forestall_v1_types_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9858,7 +10052,7 @@ func (x *NeedlessMoves) String() string {
 func (*NeedlessMoves) ProtoMessage() {}
 
 func (x *NeedlessMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[94]
+	mi := &file_forestall_v1_types_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9871,7 +10065,7 @@ func (x *NeedlessMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NeedlessMoves.ProtoReflect.Descriptor instead.
 func (*NeedlessMoves) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{94}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *NeedlessMoves) GetWatched() *durationpb.Duration {
@@ -9905,7 +10099,7 @@ type ThresholdMoves struct {
 
 func (x *ThresholdMoves) Reset() {
 	*x = ThresholdMoves{}
-	mi := &file_forestall_v1_types_proto_msgTypes[95]
+	mi := &file_forestall_v1_types_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9917,7 +10111,7 @@ func (x *ThresholdMoves) String() string {
 func (*ThresholdMoves) ProtoMessage() {}
 
 func (x *ThresholdMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[95]
+	mi := &file_forestall_v1_types_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9930,7 +10124,7 @@ func (x *ThresholdMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThresholdMoves.ProtoReflect.Descriptor instead.
 func (*ThresholdMoves) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{95}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *ThresholdMoves) GetPercent() int32 {
@@ -9959,7 +10153,7 @@ type NearWork struct {
 
 func (x *NearWork) Reset() {
 	*x = NearWork{}
-	mi := &file_forestall_v1_types_proto_msgTypes[96]
+	mi := &file_forestall_v1_types_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9971,7 +10165,7 @@ func (x *NearWork) String() string {
 func (*NearWork) ProtoMessage() {}
 
 func (x *NearWork) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[96]
+	mi := &file_forestall_v1_types_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9984,7 +10178,7 @@ func (x *NearWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NearWork.ProtoReflect.Descriptor instead.
 func (*NearWork) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{96}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *NearWork) GetEnvironment() string {
@@ -10014,7 +10208,7 @@ type LostWeight struct {
 
 func (x *LostWeight) Reset() {
 	*x = LostWeight{}
-	mi := &file_forestall_v1_types_proto_msgTypes[97]
+	mi := &file_forestall_v1_types_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10026,7 +10220,7 @@ func (x *LostWeight) String() string {
 func (*LostWeight) ProtoMessage() {}
 
 func (x *LostWeight) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[97]
+	mi := &file_forestall_v1_types_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10039,7 +10233,7 @@ func (x *LostWeight) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostWeight.ProtoReflect.Descriptor instead.
 func (*LostWeight) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{97}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *LostWeight) GetNode() string {
@@ -10090,7 +10284,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_forestall_v1_types_proto_msgTypes[98]
+	mi := &file_forestall_v1_types_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10102,7 +10296,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[98]
+	mi := &file_forestall_v1_types_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10115,7 +10309,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{98}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *Event) GetIndex() uint64 {
@@ -10221,7 +10415,7 @@ type Server struct {
 
 func (x *Server) Reset() {
 	*x = Server{}
-	mi := &file_forestall_v1_types_proto_msgTypes[99]
+	mi := &file_forestall_v1_types_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10233,7 +10427,7 @@ func (x *Server) String() string {
 func (*Server) ProtoMessage() {}
 
 func (x *Server) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[99]
+	mi := &file_forestall_v1_types_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10246,7 +10440,7 @@ func (x *Server) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Server.ProtoReflect.Descriptor instead.
 func (*Server) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{99}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *Server) GetId() string {
@@ -10338,7 +10532,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_forestall_v1_types_proto_msgTypes[100]
+	mi := &file_forestall_v1_types_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10350,7 +10544,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[100]
+	mi := &file_forestall_v1_types_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10363,7 +10557,7 @@ func (x *JoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinToken.ProtoReflect.Descriptor instead.
 func (*JoinToken) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{100}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *JoinToken) GetId() string {
@@ -10456,7 +10650,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_forestall_v1_types_proto_msgTypes[101]
+	mi := &file_forestall_v1_types_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10468,7 +10662,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[101]
+	mi := &file_forestall_v1_types_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10481,7 +10675,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{101}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *Grant) GetName() string {
@@ -10530,7 +10724,7 @@ type Protection struct {
 
 func (x *Protection) Reset() {
 	*x = Protection{}
-	mi := &file_forestall_v1_types_proto_msgTypes[102]
+	mi := &file_forestall_v1_types_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10542,7 +10736,7 @@ func (x *Protection) String() string {
 func (*Protection) ProtoMessage() {}
 
 func (x *Protection) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[102]
+	mi := &file_forestall_v1_types_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10555,7 +10749,7 @@ func (x *Protection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Protection.ProtoReflect.Descriptor instead.
 func (*Protection) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{102}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *Protection) GetState() string {
@@ -10628,7 +10822,7 @@ type ProtectionLevel struct {
 
 func (x *ProtectionLevel) Reset() {
 	*x = ProtectionLevel{}
-	mi := &file_forestall_v1_types_proto_msgTypes[103]
+	mi := &file_forestall_v1_types_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10640,7 +10834,7 @@ func (x *ProtectionLevel) String() string {
 func (*ProtectionLevel) ProtoMessage() {}
 
 func (x *ProtectionLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[103]
+	mi := &file_forestall_v1_types_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10653,7 +10847,7 @@ func (x *ProtectionLevel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProtectionLevel.ProtoReflect.Descriptor instead.
 func (*ProtectionLevel) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{103}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *ProtectionLevel) GetState() string {
@@ -10707,7 +10901,7 @@ type Replication struct {
 
 func (x *Replication) Reset() {
 	*x = Replication{}
-	mi := &file_forestall_v1_types_proto_msgTypes[104]
+	mi := &file_forestall_v1_types_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10719,7 +10913,7 @@ func (x *Replication) String() string {
 func (*Replication) ProtoMessage() {}
 
 func (x *Replication) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[104]
+	mi := &file_forestall_v1_types_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10732,7 +10926,7 @@ func (x *Replication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replication.ProtoReflect.Descriptor instead.
 func (*Replication) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{104}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *Replication) GetRole() string {
@@ -10802,7 +10996,7 @@ type BackupState struct {
 
 func (x *BackupState) Reset() {
 	*x = BackupState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[105]
+	mi := &file_forestall_v1_types_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10814,7 +11008,7 @@ func (x *BackupState) String() string {
 func (*BackupState) ProtoMessage() {}
 
 func (x *BackupState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[105]
+	mi := &file_forestall_v1_types_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10827,7 +11021,7 @@ func (x *BackupState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupState.ProtoReflect.Descriptor instead.
 func (*BackupState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{105}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *BackupState) GetLastBackup() *timestamppb.Timestamp {
@@ -10905,7 +11099,7 @@ type ConfigState struct {
 
 func (x *ConfigState) Reset() {
 	*x = ConfigState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[106]
+	mi := &file_forestall_v1_types_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10917,7 +11111,7 @@ func (x *ConfigState) String() string {
 func (*ConfigState) ProtoMessage() {}
 
 func (x *ConfigState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[106]
+	mi := &file_forestall_v1_types_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10930,7 +11124,7 @@ func (x *ConfigState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigState.ProtoReflect.Descriptor instead.
 func (*ConfigState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{106}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *ConfigState) GetSpec() string {
@@ -10966,7 +11160,7 @@ type PendingChange struct {
 
 func (x *PendingChange) Reset() {
 	*x = PendingChange{}
-	mi := &file_forestall_v1_types_proto_msgTypes[107]
+	mi := &file_forestall_v1_types_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10978,7 +11172,7 @@ func (x *PendingChange) String() string {
 func (*PendingChange) ProtoMessage() {}
 
 func (x *PendingChange) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[107]
+	mi := &file_forestall_v1_types_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10991,7 +11185,7 @@ func (x *PendingChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PendingChange.ProtoReflect.Descriptor instead.
 func (*PendingChange) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{107}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *PendingChange) GetField() string {
@@ -11031,7 +11225,7 @@ type SpecChange struct {
 
 func (x *SpecChange) Reset() {
 	*x = SpecChange{}
-	mi := &file_forestall_v1_types_proto_msgTypes[108]
+	mi := &file_forestall_v1_types_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11043,7 +11237,7 @@ func (x *SpecChange) String() string {
 func (*SpecChange) ProtoMessage() {}
 
 func (x *SpecChange) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[108]
+	mi := &file_forestall_v1_types_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11056,7 +11250,7 @@ func (x *SpecChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpecChange.ProtoReflect.Descriptor instead.
 func (*SpecChange) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{108}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *SpecChange) GetField() string {
@@ -11097,7 +11291,7 @@ type AccessScope struct {
 
 func (x *AccessScope) Reset() {
 	*x = AccessScope{}
-	mi := &file_forestall_v1_types_proto_msgTypes[109]
+	mi := &file_forestall_v1_types_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11109,7 +11303,7 @@ func (x *AccessScope) String() string {
 func (*AccessScope) ProtoMessage() {}
 
 func (x *AccessScope) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[109]
+	mi := &file_forestall_v1_types_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11122,7 +11316,7 @@ func (x *AccessScope) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessScope.ProtoReflect.Descriptor instead.
 func (*AccessScope) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{109}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *AccessScope) GetRoles() []*RoleBinding {
@@ -11144,7 +11338,7 @@ type RoleBinding struct {
 
 func (x *RoleBinding) Reset() {
 	*x = RoleBinding{}
-	mi := &file_forestall_v1_types_proto_msgTypes[110]
+	mi := &file_forestall_v1_types_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11156,7 +11350,7 @@ func (x *RoleBinding) String() string {
 func (*RoleBinding) ProtoMessage() {}
 
 func (x *RoleBinding) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[110]
+	mi := &file_forestall_v1_types_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11169,7 +11363,7 @@ func (x *RoleBinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoleBinding.ProtoReflect.Descriptor instead.
 func (*RoleBinding) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{110}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *RoleBinding) GetRole() string {
@@ -11224,7 +11418,7 @@ type LibvirtSpec struct {
 
 func (x *LibvirtSpec) Reset() {
 	*x = LibvirtSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[111]
+	mi := &file_forestall_v1_types_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11236,7 +11430,7 @@ func (x *LibvirtSpec) String() string {
 func (*LibvirtSpec) ProtoMessage() {}
 
 func (x *LibvirtSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[111]
+	mi := &file_forestall_v1_types_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11249,7 +11443,7 @@ func (x *LibvirtSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LibvirtSpec.ProtoReflect.Descriptor instead.
 func (*LibvirtSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{111}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *LibvirtSpec) GetUri() string {
@@ -11418,7 +11612,7 @@ type LibvirtAdopt struct {
 
 func (x *LibvirtAdopt) Reset() {
 	*x = LibvirtAdopt{}
-	mi := &file_forestall_v1_types_proto_msgTypes[112]
+	mi := &file_forestall_v1_types_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11430,7 +11624,7 @@ func (x *LibvirtAdopt) String() string {
 func (*LibvirtAdopt) ProtoMessage() {}
 
 func (x *LibvirtAdopt) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[112]
+	mi := &file_forestall_v1_types_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11443,7 +11637,7 @@ func (x *LibvirtAdopt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LibvirtAdopt.ProtoReflect.Descriptor instead.
 func (*LibvirtAdopt) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{112}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *LibvirtAdopt) GetNode() string {
@@ -11478,7 +11672,7 @@ type VMSize struct {
 
 func (x *VMSize) Reset() {
 	*x = VMSize{}
-	mi := &file_forestall_v1_types_proto_msgTypes[113]
+	mi := &file_forestall_v1_types_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11490,7 +11684,7 @@ func (x *VMSize) String() string {
 func (*VMSize) ProtoMessage() {}
 
 func (x *VMSize) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[113]
+	mi := &file_forestall_v1_types_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11503,7 +11697,7 @@ func (x *VMSize) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VMSize.ProtoReflect.Descriptor instead.
 func (*VMSize) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{113}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *VMSize) GetCpus() int32 {
@@ -11539,7 +11733,7 @@ type MigrationSpec struct {
 
 func (x *MigrationSpec) Reset() {
 	*x = MigrationSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[114]
+	mi := &file_forestall_v1_types_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11551,7 +11745,7 @@ func (x *MigrationSpec) String() string {
 func (*MigrationSpec) ProtoMessage() {}
 
 func (x *MigrationSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[114]
+	mi := &file_forestall_v1_types_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11564,7 +11758,7 @@ func (x *MigrationSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MigrationSpec.ProtoReflect.Descriptor instead.
 func (*MigrationSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{114}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *MigrationSpec) GetUri() string {
@@ -11650,7 +11844,7 @@ type VMInfo struct {
 
 func (x *VMInfo) Reset() {
 	*x = VMInfo{}
-	mi := &file_forestall_v1_types_proto_msgTypes[115]
+	mi := &file_forestall_v1_types_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11662,7 +11856,7 @@ func (x *VMInfo) String() string {
 func (*VMInfo) ProtoMessage() {}
 
 func (x *VMInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[115]
+	mi := &file_forestall_v1_types_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11675,7 +11869,7 @@ func (x *VMInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VMInfo.ProtoReflect.Descriptor instead.
 func (*VMInfo) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{115}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *VMInfo) GetDomain() string {
@@ -11722,7 +11916,7 @@ type VMTask struct {
 
 func (x *VMTask) Reset() {
 	*x = VMTask{}
-	mi := &file_forestall_v1_types_proto_msgTypes[116]
+	mi := &file_forestall_v1_types_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11734,7 +11928,7 @@ func (x *VMTask) String() string {
 func (*VMTask) ProtoMessage() {}
 
 func (x *VMTask) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[116]
+	mi := &file_forestall_v1_types_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11747,7 +11941,7 @@ func (x *VMTask) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VMTask.ProtoReflect.Descriptor instead.
 func (*VMTask) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{116}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *VMTask) GetDefinition() string {
@@ -11812,7 +12006,7 @@ type RemedySpec struct {
 
 func (x *RemedySpec) Reset() {
 	*x = RemedySpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[117]
+	mi := &file_forestall_v1_types_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11824,7 +12018,7 @@ func (x *RemedySpec) String() string {
 func (*RemedySpec) ProtoMessage() {}
 
 func (x *RemedySpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[117]
+	mi := &file_forestall_v1_types_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11837,7 +12031,7 @@ func (x *RemedySpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemedySpec.ProtoReflect.Descriptor instead.
 func (*RemedySpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{117}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *RemedySpec) GetSignal() string {
@@ -11885,7 +12079,7 @@ type RemedyAttempt struct {
 
 func (x *RemedyAttempt) Reset() {
 	*x = RemedyAttempt{}
-	mi := &file_forestall_v1_types_proto_msgTypes[118]
+	mi := &file_forestall_v1_types_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11897,7 +12091,7 @@ func (x *RemedyAttempt) String() string {
 func (*RemedyAttempt) ProtoMessage() {}
 
 func (x *RemedyAttempt) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[118]
+	mi := &file_forestall_v1_types_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11910,7 +12104,7 @@ func (x *RemedyAttempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemedyAttempt.ProtoReflect.Descriptor instead.
 func (*RemedyAttempt) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{118}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *RemedyAttempt) GetSignal() string {
@@ -11981,7 +12175,7 @@ type PgBackRestSpec struct {
 
 func (x *PgBackRestSpec) Reset() {
 	*x = PgBackRestSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[119]
+	mi := &file_forestall_v1_types_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11993,7 +12187,7 @@ func (x *PgBackRestSpec) String() string {
 func (*PgBackRestSpec) ProtoMessage() {}
 
 func (x *PgBackRestSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[119]
+	mi := &file_forestall_v1_types_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12006,7 +12200,7 @@ func (x *PgBackRestSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PgBackRestSpec.ProtoReflect.Descriptor instead.
 func (*PgBackRestSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{119}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *PgBackRestSpec) GetStanza() string {
@@ -12041,7 +12235,7 @@ type RestoreSpec struct {
 
 func (x *RestoreSpec) Reset() {
 	*x = RestoreSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[120]
+	mi := &file_forestall_v1_types_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12053,7 +12247,7 @@ func (x *RestoreSpec) String() string {
 func (*RestoreSpec) ProtoMessage() {}
 
 func (x *RestoreSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[120]
+	mi := &file_forestall_v1_types_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12066,7 +12260,7 @@ func (x *RestoreSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreSpec.ProtoReflect.Descriptor instead.
 func (*RestoreSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{120}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *RestoreSpec) GetFrom() *PgBackRestSpec {
@@ -12097,7 +12291,7 @@ type RestoreTarget struct {
 
 func (x *RestoreTarget) Reset() {
 	*x = RestoreTarget{}
-	mi := &file_forestall_v1_types_proto_msgTypes[121]
+	mi := &file_forestall_v1_types_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12109,7 +12303,7 @@ func (x *RestoreTarget) String() string {
 func (*RestoreTarget) ProtoMessage() {}
 
 func (x *RestoreTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[121]
+	mi := &file_forestall_v1_types_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12122,7 +12316,7 @@ func (x *RestoreTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreTarget.ProtoReflect.Descriptor instead.
 func (*RestoreTarget) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{121}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *RestoreTarget) GetTime() string {
@@ -12173,7 +12367,7 @@ type StandbyPositions struct {
 
 func (x *StandbyPositions) Reset() {
 	*x = StandbyPositions{}
-	mi := &file_forestall_v1_types_proto_msgTypes[122]
+	mi := &file_forestall_v1_types_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12185,7 +12379,7 @@ func (x *StandbyPositions) String() string {
 func (*StandbyPositions) ProtoMessage() {}
 
 func (x *StandbyPositions) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[122]
+	mi := &file_forestall_v1_types_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12198,7 +12392,7 @@ func (x *StandbyPositions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyPositions.ProtoReflect.Descriptor instead.
 func (*StandbyPositions) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{122}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *StandbyPositions) GetRequired() *Position {
@@ -12282,7 +12476,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\bkey_name\x18\x06 \x01(\tR\akeyName\x12\x1a\n" +
 	"\bendpoint\x18\a \x01(\tR\bendpoint\x12'\n" +
 	"\x0flaunch_template\x18\b \x01(\tR\x0elaunchTemplate\x12\x18\n" +
-	"\asubnets\x18\t \x03(\tR\asubnets\"\xe5\a\n" +
+	"\asubnets\x18\t \x03(\tR\asubnets\"\x9e\b\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12 \n" +
 	"\venvironment\x18\x02 \x01(\tR\venvironment\x12\x18\n" +
@@ -12316,7 +12510,9 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\rshutting_down\x18\xc0\x02 \x01(\bR\fshuttingDown\x12\x1e\n" +
 	"\n" +
 	"used_slots\x18\x90\x03 \x01(\x05R\tusedSlots\x12.\n" +
-	"\x05usage\x18\x91\x03 \x01(\v2\x17.forestall.v1.NodeUsageR\x05usage\x1a9\n" +
+	"\x05usage\x18\x91\x03 \x01(\v2\x17.forestall.v1.NodeUsageR\x05usage\x127\n" +
+	"\n" +
+	"kept_files\x18\xaa\x06 \x03(\v2\x17.forestall.v1.KeptFilesR\tkeptFiles\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\f\n" +
@@ -12329,7 +12525,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\n" +
 	"disk_bytes\x18\x04 \x01(\x01R\tdiskBytes\x12(\n" +
 	"\x10disk_total_bytes\x18\x05 \x01(\x01R\x0ediskTotalBytesB\x06\n" +
-	"\x04_cpu\"\x95\n" +
+	"\x04_cpu\"\xb9\n" +
 	"\n" +
 	"\tGroupSpec\x12\x16\n" +
 	"\x06schema\x18\x01 \x01(\tR\x06schema\x12\x0e\n" +
@@ -12366,7 +12562,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\vrole_checks\x18\xe8\x02 \x01(\v2\x1c.forestall.v1.RoleChecksSpecR\n" +
 	"roleChecks\x12>\n" +
 	"\rstart_timeout\x18\" \x01(\v2\x19.google.protobuf.DurationR\fstartTimeout\x12\x14\n" +
-	"\x05state\x18# \x01(\tR\x05state\"\xc4\x01\n" +
+	"\x05state\x18# \x01(\tR\x05state\x12\"\n" +
+	"\fscratch_data\x18\xaa\x06 \x01(\bR\vscratchData\"\xc4\x01\n" +
 	"\x0eMonitoringSpec\x12\x1e\n" +
 	"\n" +
 	"prometheus\x18\x01 \x01(\tR\n" +
@@ -12735,7 +12932,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x06Window\x12\x12\n" +
 	"\x04days\x18\x01 \x03(\tR\x04days\x12\x14\n" +
 	"\x05start\x18\x02 \x01(\tR\x05start\x12\x10\n" +
-	"\x03end\x18\x03 \x01(\tR\x03end\"\xe2\f\n" +
+	"\x03end\x18\x03 \x01(\tR\x03end\"\xbf\r\n" +
 	"\x05Group\x12+\n" +
 	"\x04spec\x18\x01 \x01(\v2\x17.forestall.v1.GroupSpecR\x04spec\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x1c\n" +
@@ -12780,7 +12977,10 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x05lease\x18\xa6\x03 \x01(\v2\x19.google.protobuf.DurationR\x05lease\x12\x1d\n" +
 	"\tinstances\x18\xa7\x03 \x01(\x05R\tinstances\x12\x19\n" +
 	"\aserving\x18\xa8\x03 \x01(\x05R\aserving\x12\x15\n" +
-	"\x05fault\x18\xa9\x03 \x01(\tR\x05fault\"\xd6\x01\n" +
+	"\x05fault\x18\xa9\x03 \x01(\tR\x05fault\x127\n" +
+	"\n" +
+	"kept_files\x18\xaa\x06 \x03(\v2\x17.forestall.v1.KeptFilesR\tkeptFiles\x12\"\n" +
+	"\fdata_warning\x18\xab\x06 \x01(\tR\vdataWarning\"\xd6\x01\n" +
 	"\x06Timing\x12#\n" +
 	"\rlong_defaults\x18\x01 \x01(\bR\flongDefaults\x12#\n" +
 	"\rdefault_grace\x18\x02 \x01(\bR\fdefaultGrace\x12/\n" +
@@ -12814,7 +13014,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x06policy\x18\x02 \x01(\tR\x06policy\x12\x1c\n" +
 	"\tconfirmed\x18\x03 \x01(\x04R\tconfirmed\x12\x1b\n" +
 	"\tsite_only\x18\x04 \x01(\bR\bsiteOnly\x12!\n" +
-	"\fsuspended_at\x18\x05 \x01(\x04R\vsuspendedAt\"\xc0\n" +
+	"\fsuspended_at\x18\x05 \x01(\x04R\vsuspendedAt\"\xdb\n" +
 	"\n" +
 	"\bResource\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
@@ -12857,7 +13057,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\astopped\x18\x86\x03 \x01(\bR\astopped\x12\x1b\n" +
 	"\brevision\x18\x9a\x03 \x01(\x05R\brevision\x12\x13\n" +
 	"\x04code\x18\xa4\x03 \x01(\tR\x04code\x124\n" +
-	"\x06repair\x18\xc2\x03 \x01(\v2\x1b.forestall.v1.RepairFailureR\x06repair\"\x9b\x01\n" +
+	"\x06repair\x18\xc2\x03 \x01(\v2\x1b.forestall.v1.RepairFailureR\x06repair\x12\x19\n" +
+	"\atraffic\x18\xaa\x06 \x01(\tR\atraffic\"\x9b\x01\n" +
 	"\rRepairFailure\x12\x14\n" +
 	"\x05cause\x18\x01 \x01(\tR\x05cause\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x12\x16\n" +
@@ -12921,7 +13122,20 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\tdisk_free\x18\xfa\x01 \x01(\x03R\bdiskFree\x12 \n" +
 	"\vmemory_free\x18\xfc\x02 \x01(\x03R\n" +
 	"memoryFree\x128\n" +
-	"\bwatchdog\x18\xae\x03 \x01(\v2\x1b.forestall.v1.WatchdogCheckR\bwatchdog\"]\n" +
+	"\bwatchdog\x18\xae\x03 \x01(\v2\x1b.forestall.v1.WatchdogCheckR\bwatchdog\"\xd9\x01\n" +
+	"\tKeptFiles\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
+	"\x04node\x18\x02 \x01(\tR\x04node\x12\x14\n" +
+	"\x05group\x18\x03 \x01(\tR\x05group\x12\x1a\n" +
+	"\bresource\x18\x04 \x01(\tR\bresource\x12\x12\n" +
+	"\x04path\x18\x05 \x01(\tR\x04path\x12\x16\n" +
+	"\x06reason\x18\x06 \x01(\tR\x06reason\x120\n" +
+	"\x05since\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x18\n" +
+	"\acommand\x18\b \x01(\tR\acommand\"^\n" +
+	"\n" +
+	"KeptReport\x12-\n" +
+	"\x05files\x18\x01 \x03(\v2\x17.forestall.v1.KeptFilesR\x05files\x12!\n" +
+	"\fresource_dir\x18\x02 \x01(\tR\vresourceDir\"]\n" +
 	"\rWatchdogCheck\x12\x16\n" +
 	"\x06device\x18\x01 \x01(\tR\x06device\x12\x18\n" +
 	"\afailure\x18\x02 \x01(\tR\afailure\x12\x1a\n" +
@@ -13506,7 +13720,7 @@ func file_forestall_v1_types_proto_rawDescGZIP() []byte {
 	return file_forestall_v1_types_proto_rawDescData
 }
 
-var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 136)
+var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 138)
 var file_forestall_v1_types_proto_goTypes = []any{
 	(*Environment)(nil),           // 0: forestall.v1.Environment
 	(*HostProvider)(nil),          // 1: forestall.v1.HostProvider
@@ -13569,352 +13783,358 @@ var file_forestall_v1_types_proto_goTypes = []any{
 	(*NodeRisk)(nil),              // 58: forestall.v1.NodeRisk
 	(*WatchedSeries)(nil),         // 59: forestall.v1.WatchedSeries
 	(*HostReport)(nil),            // 60: forestall.v1.HostReport
-	(*WatchdogCheck)(nil),         // 61: forestall.v1.WatchdogCheck
-	(*ShadowScore)(nil),           // 62: forestall.v1.ShadowScore
-	(*Contribution)(nil),          // 63: forestall.v1.Contribution
-	(*Observed)(nil),              // 64: forestall.v1.Observed
-	(*BrokenGlass)(nil),           // 65: forestall.v1.BrokenGlass
-	(*DataState)(nil),             // 66: forestall.v1.DataState
-	(*Synchrony)(nil),             // 67: forestall.v1.Synchrony
-	(*Position)(nil),              // 68: forestall.v1.Position
-	(*Operation)(nil),             // 69: forestall.v1.Operation
-	(*RolloutProgress)(nil),       // 70: forestall.v1.RolloutProgress
-	(*Version)(nil),               // 71: forestall.v1.Version
-	(*Revisions)(nil),             // 72: forestall.v1.Revisions
-	(*Revision)(nil),              // 73: forestall.v1.Revision
-	(*ManualFailover)(nil),        // 74: forestall.v1.ManualFailover
-	(*RolloutSpec)(nil),           // 75: forestall.v1.RolloutSpec
-	(*StepRecord)(nil),            // 76: forestall.v1.StepRecord
-	(*Outcome)(nil),               // 77: forestall.v1.Outcome
-	(*Decision)(nil),              // 78: forestall.v1.Decision
-	(*Guard)(nil),                 // 79: forestall.v1.Guard
-	(*Hold)(nil),                  // 80: forestall.v1.Hold
-	(*Storm)(nil),                 // 81: forestall.v1.Storm
-	(*Model)(nil),                 // 82: forestall.v1.Model
-	(*Promotion)(nil),             // 83: forestall.v1.Promotion
-	(*Tally)(nil),                 // 84: forestall.v1.Tally
-	(*Alarm)(nil),                 // 85: forestall.v1.Alarm
-	(*Alert)(nil),                 // 86: forestall.v1.Alert
-	(*Route)(nil),                 // 87: forestall.v1.Route
-	(*Endpoint)(nil),              // 88: forestall.v1.Endpoint
-	(*RouterStatus)(nil),          // 89: forestall.v1.RouterStatus
-	(*ReadStatus)(nil),            // 90: forestall.v1.ReadStatus
-	(*RouteFault)(nil),            // 91: forestall.v1.RouteFault
-	(*EndpointStatus)(nil),        // 92: forestall.v1.EndpointStatus
-	(*Copies)(nil),                // 93: forestall.v1.Copies
-	(*NeedlessMoves)(nil),         // 94: forestall.v1.NeedlessMoves
-	(*ThresholdMoves)(nil),        // 95: forestall.v1.ThresholdMoves
-	(*NearWork)(nil),              // 96: forestall.v1.NearWork
-	(*LostWeight)(nil),            // 97: forestall.v1.LostWeight
-	(*Event)(nil),                 // 98: forestall.v1.Event
-	(*Server)(nil),                // 99: forestall.v1.Server
-	(*JoinToken)(nil),             // 100: forestall.v1.JoinToken
-	(*Grant)(nil),                 // 101: forestall.v1.Grant
-	(*Protection)(nil),            // 102: forestall.v1.Protection
-	(*ProtectionLevel)(nil),       // 103: forestall.v1.ProtectionLevel
-	(*Replication)(nil),           // 104: forestall.v1.Replication
-	(*BackupState)(nil),           // 105: forestall.v1.BackupState
-	(*ConfigState)(nil),           // 106: forestall.v1.ConfigState
-	(*PendingChange)(nil),         // 107: forestall.v1.PendingChange
-	(*SpecChange)(nil),            // 108: forestall.v1.SpecChange
-	(*AccessScope)(nil),           // 109: forestall.v1.AccessScope
-	(*RoleBinding)(nil),           // 110: forestall.v1.RoleBinding
-	(*LibvirtSpec)(nil),           // 111: forestall.v1.LibvirtSpec
-	(*LibvirtAdopt)(nil),          // 112: forestall.v1.LibvirtAdopt
-	(*VMSize)(nil),                // 113: forestall.v1.VMSize
-	(*MigrationSpec)(nil),         // 114: forestall.v1.MigrationSpec
-	(*VMInfo)(nil),                // 115: forestall.v1.VMInfo
-	(*VMTask)(nil),                // 116: forestall.v1.VMTask
-	(*RemedySpec)(nil),            // 117: forestall.v1.RemedySpec
-	(*RemedyAttempt)(nil),         // 118: forestall.v1.RemedyAttempt
-	(*PgBackRestSpec)(nil),        // 119: forestall.v1.PgBackRestSpec
-	(*RestoreSpec)(nil),           // 120: forestall.v1.RestoreSpec
-	(*RestoreTarget)(nil),         // 121: forestall.v1.RestoreTarget
-	(*StandbyPositions)(nil),      // 122: forestall.v1.StandbyPositions
-	nil,                           // 123: forestall.v1.Node.LabelsEntry
-	nil,                           // 124: forestall.v1.MonitoringSignal.AttributesEntry
-	nil,                           // 125: forestall.v1.MonitoringAlert.LabelsEntry
-	nil,                           // 126: forestall.v1.ProcessSpec.EnvEntry
-	nil,                           // 127: forestall.v1.PostgresSpec.SettingsEntry
-	nil,                           // 128: forestall.v1.MySQLSpec.SettingsEntry
-	nil,                           // 129: forestall.v1.RedisSpec.SettingsEntry
-	nil,                           // 130: forestall.v1.ProbeSpec.OptionsEntry
-	nil,                           // 131: forestall.v1.HostSelector.LabelsEntry
-	nil,                           // 132: forestall.v1.Policy.AutonomyForEntry
-	nil,                           // 133: forestall.v1.DataState.FlushedEntry
-	nil,                           // 134: forestall.v1.Operation.WeightsEntry
-	nil,                           // 135: forestall.v1.LibvirtSpec.SizesEntry
-	(*durationpb.Duration)(nil),   // 136: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 137: google.protobuf.Timestamp
-	(*structpb.Struct)(nil),       // 138: google.protobuf.Struct
+	(*KeptFiles)(nil),             // 61: forestall.v1.KeptFiles
+	(*KeptReport)(nil),            // 62: forestall.v1.KeptReport
+	(*WatchdogCheck)(nil),         // 63: forestall.v1.WatchdogCheck
+	(*ShadowScore)(nil),           // 64: forestall.v1.ShadowScore
+	(*Contribution)(nil),          // 65: forestall.v1.Contribution
+	(*Observed)(nil),              // 66: forestall.v1.Observed
+	(*BrokenGlass)(nil),           // 67: forestall.v1.BrokenGlass
+	(*DataState)(nil),             // 68: forestall.v1.DataState
+	(*Synchrony)(nil),             // 69: forestall.v1.Synchrony
+	(*Position)(nil),              // 70: forestall.v1.Position
+	(*Operation)(nil),             // 71: forestall.v1.Operation
+	(*RolloutProgress)(nil),       // 72: forestall.v1.RolloutProgress
+	(*Version)(nil),               // 73: forestall.v1.Version
+	(*Revisions)(nil),             // 74: forestall.v1.Revisions
+	(*Revision)(nil),              // 75: forestall.v1.Revision
+	(*ManualFailover)(nil),        // 76: forestall.v1.ManualFailover
+	(*RolloutSpec)(nil),           // 77: forestall.v1.RolloutSpec
+	(*StepRecord)(nil),            // 78: forestall.v1.StepRecord
+	(*Outcome)(nil),               // 79: forestall.v1.Outcome
+	(*Decision)(nil),              // 80: forestall.v1.Decision
+	(*Guard)(nil),                 // 81: forestall.v1.Guard
+	(*Hold)(nil),                  // 82: forestall.v1.Hold
+	(*Storm)(nil),                 // 83: forestall.v1.Storm
+	(*Model)(nil),                 // 84: forestall.v1.Model
+	(*Promotion)(nil),             // 85: forestall.v1.Promotion
+	(*Tally)(nil),                 // 86: forestall.v1.Tally
+	(*Alarm)(nil),                 // 87: forestall.v1.Alarm
+	(*Alert)(nil),                 // 88: forestall.v1.Alert
+	(*Route)(nil),                 // 89: forestall.v1.Route
+	(*Endpoint)(nil),              // 90: forestall.v1.Endpoint
+	(*RouterStatus)(nil),          // 91: forestall.v1.RouterStatus
+	(*ReadStatus)(nil),            // 92: forestall.v1.ReadStatus
+	(*RouteFault)(nil),            // 93: forestall.v1.RouteFault
+	(*EndpointStatus)(nil),        // 94: forestall.v1.EndpointStatus
+	(*Copies)(nil),                // 95: forestall.v1.Copies
+	(*NeedlessMoves)(nil),         // 96: forestall.v1.NeedlessMoves
+	(*ThresholdMoves)(nil),        // 97: forestall.v1.ThresholdMoves
+	(*NearWork)(nil),              // 98: forestall.v1.NearWork
+	(*LostWeight)(nil),            // 99: forestall.v1.LostWeight
+	(*Event)(nil),                 // 100: forestall.v1.Event
+	(*Server)(nil),                // 101: forestall.v1.Server
+	(*JoinToken)(nil),             // 102: forestall.v1.JoinToken
+	(*Grant)(nil),                 // 103: forestall.v1.Grant
+	(*Protection)(nil),            // 104: forestall.v1.Protection
+	(*ProtectionLevel)(nil),       // 105: forestall.v1.ProtectionLevel
+	(*Replication)(nil),           // 106: forestall.v1.Replication
+	(*BackupState)(nil),           // 107: forestall.v1.BackupState
+	(*ConfigState)(nil),           // 108: forestall.v1.ConfigState
+	(*PendingChange)(nil),         // 109: forestall.v1.PendingChange
+	(*SpecChange)(nil),            // 110: forestall.v1.SpecChange
+	(*AccessScope)(nil),           // 111: forestall.v1.AccessScope
+	(*RoleBinding)(nil),           // 112: forestall.v1.RoleBinding
+	(*LibvirtSpec)(nil),           // 113: forestall.v1.LibvirtSpec
+	(*LibvirtAdopt)(nil),          // 114: forestall.v1.LibvirtAdopt
+	(*VMSize)(nil),                // 115: forestall.v1.VMSize
+	(*MigrationSpec)(nil),         // 116: forestall.v1.MigrationSpec
+	(*VMInfo)(nil),                // 117: forestall.v1.VMInfo
+	(*VMTask)(nil),                // 118: forestall.v1.VMTask
+	(*RemedySpec)(nil),            // 119: forestall.v1.RemedySpec
+	(*RemedyAttempt)(nil),         // 120: forestall.v1.RemedyAttempt
+	(*PgBackRestSpec)(nil),        // 121: forestall.v1.PgBackRestSpec
+	(*RestoreSpec)(nil),           // 122: forestall.v1.RestoreSpec
+	(*RestoreTarget)(nil),         // 123: forestall.v1.RestoreTarget
+	(*StandbyPositions)(nil),      // 124: forestall.v1.StandbyPositions
+	nil,                           // 125: forestall.v1.Node.LabelsEntry
+	nil,                           // 126: forestall.v1.MonitoringSignal.AttributesEntry
+	nil,                           // 127: forestall.v1.MonitoringAlert.LabelsEntry
+	nil,                           // 128: forestall.v1.ProcessSpec.EnvEntry
+	nil,                           // 129: forestall.v1.PostgresSpec.SettingsEntry
+	nil,                           // 130: forestall.v1.MySQLSpec.SettingsEntry
+	nil,                           // 131: forestall.v1.RedisSpec.SettingsEntry
+	nil,                           // 132: forestall.v1.ProbeSpec.OptionsEntry
+	nil,                           // 133: forestall.v1.HostSelector.LabelsEntry
+	nil,                           // 134: forestall.v1.Policy.AutonomyForEntry
+	nil,                           // 135: forestall.v1.DataState.FlushedEntry
+	nil,                           // 136: forestall.v1.Operation.WeightsEntry
+	nil,                           // 137: forestall.v1.LibvirtSpec.SizesEntry
+	(*durationpb.Duration)(nil),   // 138: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 139: google.protobuf.Timestamp
+	(*structpb.Struct)(nil),       // 140: google.protobuf.Struct
 }
 var file_forestall_v1_types_proto_depIdxs = []int32{
 	1,   // 0: forestall.v1.Environment.provider:type_name -> forestall.v1.HostProvider
 	2,   // 1: forestall.v1.HostProvider.sizes:type_name -> forestall.v1.HostSize
-	136, // 2: forestall.v1.HostProvider.join_timeout:type_name -> google.protobuf.Duration
-	136, // 3: forestall.v1.HostProvider.idle_timeout:type_name -> google.protobuf.Duration
+	138, // 2: forestall.v1.HostProvider.join_timeout:type_name -> google.protobuf.Duration
+	138, // 3: forestall.v1.HostProvider.idle_timeout:type_name -> google.protobuf.Duration
 	3,   // 4: forestall.v1.HostProvider.libvirt:type_name -> forestall.v1.LibvirtProvider
 	4,   // 5: forestall.v1.HostProvider.ec2:type_name -> forestall.v1.EC2Provider
-	137, // 6: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
-	137, // 7: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
-	91,  // 8: forestall.v1.Node.route_faults:type_name -> forestall.v1.RouteFault
+	139, // 6: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
+	139, // 7: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
+	93,  // 8: forestall.v1.Node.route_faults:type_name -> forestall.v1.RouteFault
 	58,  // 9: forestall.v1.Node.risk:type_name -> forestall.v1.NodeRisk
-	123, // 10: forestall.v1.Node.labels:type_name -> forestall.v1.Node.LabelsEntry
+	125, // 10: forestall.v1.Node.labels:type_name -> forestall.v1.Node.LabelsEntry
 	6,   // 11: forestall.v1.Node.usage:type_name -> forestall.v1.NodeUsage
-	136, // 12: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
-	12,  // 13: forestall.v1.GroupSpec.process:type_name -> forestall.v1.ProcessSpec
-	27,  // 14: forestall.v1.GroupSpec.metrics:type_name -> forestall.v1.MetricsSpec
-	8,   // 15: forestall.v1.GroupSpec.monitoring:type_name -> forestall.v1.MonitoringSpec
-	29,  // 16: forestall.v1.GroupSpec.probes:type_name -> forestall.v1.ProbeSpec
-	30,  // 17: forestall.v1.GroupSpec.listen:type_name -> forestall.v1.ListenSpec
-	33,  // 18: forestall.v1.GroupSpec.standbys:type_name -> forestall.v1.StandbyRule
-	38,  // 19: forestall.v1.GroupSpec.policy:type_name -> forestall.v1.Policy
-	13,  // 20: forestall.v1.GroupSpec.postgres:type_name -> forestall.v1.PostgresSpec
-	16,  // 21: forestall.v1.GroupSpec.redis:type_name -> forestall.v1.RedisSpec
-	15,  // 22: forestall.v1.GroupSpec.mysql:type_name -> forestall.v1.MySQLSpec
-	19,  // 23: forestall.v1.GroupSpec.external:type_name -> forestall.v1.ExternalSpec
-	22,  // 24: forestall.v1.GroupSpec.systemd:type_name -> forestall.v1.SystemdSpec
-	111, // 25: forestall.v1.GroupSpec.libvirt:type_name -> forestall.v1.LibvirtSpec
-	117, // 26: forestall.v1.GroupSpec.remedies:type_name -> forestall.v1.RemedySpec
-	34,  // 27: forestall.v1.GroupSpec.hosts:type_name -> forestall.v1.HostSelector
-	32,  // 28: forestall.v1.GroupSpec.role_checks:type_name -> forestall.v1.RoleChecksSpec
-	136, // 29: forestall.v1.GroupSpec.start_timeout:type_name -> google.protobuf.Duration
-	9,   // 30: forestall.v1.MonitoringSpec.signals:type_name -> forestall.v1.MonitoringSignal
-	10,  // 31: forestall.v1.MonitoringSpec.alerts:type_name -> forestall.v1.MonitoringAlert
-	124, // 32: forestall.v1.MonitoringSignal.attributes:type_name -> forestall.v1.MonitoringSignal.AttributesEntry
-	136, // 33: forestall.v1.MonitoringSignal.interval:type_name -> google.protobuf.Duration
-	136, // 34: forestall.v1.MonitoringSignal.max_age:type_name -> google.protobuf.Duration
-	125, // 35: forestall.v1.MonitoringAlert.labels:type_name -> forestall.v1.MonitoringAlert.LabelsEntry
-	136, // 36: forestall.v1.MonitoringAlert.max_age:type_name -> google.protobuf.Duration
-	126, // 37: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
-	25,  // 38: forestall.v1.ProcessSpec.limits:type_name -> forestall.v1.Limits
-	136, // 39: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
-	26,  // 40: forestall.v1.ProcessSpec.ready:type_name -> forestall.v1.HTTPCheck
-	26,  // 41: forestall.v1.ProcessSpec.drain:type_name -> forestall.v1.HTTPCheck
-	26,  // 42: forestall.v1.ProcessSpec.serve:type_name -> forestall.v1.HTTPCheck
-	127, // 43: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
-	136, // 44: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
-	136, // 45: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
-	14,  // 46: forestall.v1.PostgresSpec.adopt:type_name -> forestall.v1.AdoptSpec
-	14,  // 47: forestall.v1.PostgresSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
-	119, // 48: forestall.v1.PostgresSpec.pgbackrest:type_name -> forestall.v1.PgBackRestSpec
-	120, // 49: forestall.v1.PostgresSpec.restore:type_name -> forestall.v1.RestoreSpec
-	128, // 50: forestall.v1.MySQLSpec.settings:type_name -> forestall.v1.MySQLSpec.SettingsEntry
-	136, // 51: forestall.v1.MySQLSpec.drain_for:type_name -> google.protobuf.Duration
-	136, // 52: forestall.v1.MySQLSpec.stop_grace:type_name -> google.protobuf.Duration
-	14,  // 53: forestall.v1.MySQLSpec.adopt:type_name -> forestall.v1.AdoptSpec
-	14,  // 54: forestall.v1.MySQLSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
-	129, // 55: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
-	136, // 56: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
-	24,  // 57: forestall.v1.RedisSpec.users:type_name -> forestall.v1.RedisUser
-	17,  // 58: forestall.v1.RedisSpec.tls:type_name -> forestall.v1.RedisTLS
-	18,  // 59: forestall.v1.RedisSpec.adopt:type_name -> forestall.v1.RedisAdoptSpec
-	18,  // 60: forestall.v1.RedisSpec.adopt_replicas:type_name -> forestall.v1.RedisAdoptSpec
-	20,  // 61: forestall.v1.ExternalSpec.endpoints:type_name -> forestall.v1.ExternalEndpoint
-	21,  // 62: forestall.v1.ExternalSpec.snmp:type_name -> forestall.v1.SNMPSpec
-	136, // 63: forestall.v1.SNMPSpec.interval:type_name -> google.protobuf.Duration
-	23,  // 64: forestall.v1.SystemdSpec.units:type_name -> forestall.v1.SystemdUnit
-	136, // 65: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
-	28,  // 66: forestall.v1.MetricsSpec.limits:type_name -> forestall.v1.MetricLimit
-	26,  // 67: forestall.v1.ProbeSpec.http:type_name -> forestall.v1.HTTPCheck
-	136, // 68: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
-	136, // 69: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
-	130, // 70: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
-	136, // 71: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
-	136, // 72: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
-	136, // 73: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
-	31,  // 74: forestall.v1.ListenSpec.read_only:type_name -> forestall.v1.ReadOnlySpec
-	136, // 75: forestall.v1.ReadOnlySpec.max_lag:type_name -> google.protobuf.Duration
-	36,  // 76: forestall.v1.StandbyRule.when:type_name -> forestall.v1.StandbyWhen
-	37,  // 77: forestall.v1.StandbyRule.minimum:type_name -> forestall.v1.StandbyMinimum
-	34,  // 78: forestall.v1.StandbyRule.hosts:type_name -> forestall.v1.HostSelector
-	136, // 79: forestall.v1.StandbyRule.delay:type_name -> google.protobuf.Duration
-	131, // 80: forestall.v1.HostSelector.labels:type_name -> forestall.v1.HostSelector.LabelsEntry
-	136, // 81: forestall.v1.StandbyOptions.delay:type_name -> google.protobuf.Duration
-	132, // 82: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
-	136, // 83: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
-	39,  // 84: forestall.v1.Policy.suspicion:type_name -> forestall.v1.Suspicion
-	136, // 85: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
-	136, // 86: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
-	40,  // 87: forestall.v1.Policy.on_failure:type_name -> forestall.v1.OnFailure
-	41,  // 88: forestall.v1.Policy.canary:type_name -> forestall.v1.Canary
-	42,  // 89: forestall.v1.Policy.ramp:type_name -> forestall.v1.Ramp
-	136, // 90: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
-	136, // 91: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
-	43,  // 92: forestall.v1.Policy.failback:type_name -> forestall.v1.FailbackPolicy
-	136, // 93: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
-	44,  // 94: forestall.v1.Policy.benefit:type_name -> forestall.v1.Benefit
-	45,  // 95: forestall.v1.Policy.windows:type_name -> forestall.v1.Window
-	45,  // 96: forestall.v1.Policy.maintenance:type_name -> forestall.v1.Window
-	136, // 97: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
-	136, // 98: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
-	136, // 99: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
-	136, // 100: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
-	136, // 101: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
-	7,   // 102: forestall.v1.Group.spec:type_name -> forestall.v1.GroupSpec
-	137, // 103: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
-	137, // 104: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
-	137, // 105: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
-	87,  // 106: forestall.v1.Group.route:type_name -> forestall.v1.Route
-	137, // 107: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
-	53,  // 108: forestall.v1.Group.resources:type_name -> forestall.v1.Resource
-	57,  // 109: forestall.v1.Group.scores:type_name -> forestall.v1.FailureScore
-	91,  // 110: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
-	51,  // 111: forestall.v1.Group.sync:type_name -> forestall.v1.SyncState
-	52,  // 112: forestall.v1.Group.control_loss:type_name -> forestall.v1.ControlLoss
-	11,  // 113: forestall.v1.Group.unit_move:type_name -> forestall.v1.UnitMove
-	97,  // 114: forestall.v1.Group.lost_weights:type_name -> forestall.v1.LostWeight
-	96,  // 115: forestall.v1.Group.near:type_name -> forestall.v1.NearWork
-	49,  // 116: forestall.v1.Group.recovery:type_name -> forestall.v1.Recovery
-	102, // 117: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
-	118, // 118: forestall.v1.Group.remedies:type_name -> forestall.v1.RemedyAttempt
-	48,  // 119: forestall.v1.Group.reads:type_name -> forestall.v1.ReadEndpoint
-	72,  // 120: forestall.v1.Group.revisions:type_name -> forestall.v1.Revisions
-	47,  // 121: forestall.v1.Group.timing:type_name -> forestall.v1.Timing
-	136, // 122: forestall.v1.Group.tolerance:type_name -> google.protobuf.Duration
-	136, // 123: forestall.v1.Group.lease:type_name -> google.protobuf.Duration
-	136, // 124: forestall.v1.Timing.lease:type_name -> google.protobuf.Duration
-	136, // 125: forestall.v1.Timing.outstanding:type_name -> google.protobuf.Duration
-	137, // 126: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
-	50,  // 127: forestall.v1.Recovery.found:type_name -> forestall.v1.Found
-	53,  // 128: forestall.v1.Found.resource:type_name -> forestall.v1.Resource
-	67,  // 129: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
-	67,  // 130: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
-	137, // 131: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
-	137, // 132: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
-	137, // 133: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
-	137, // 134: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
-	137, // 135: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
-	137, // 136: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
-	104, // 137: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
-	105, // 138: forestall.v1.Resource.backup:type_name -> forestall.v1.BackupState
-	106, // 139: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
-	115, // 140: forestall.v1.Resource.vm:type_name -> forestall.v1.VMInfo
-	35,  // 141: forestall.v1.Resource.standby:type_name -> forestall.v1.StandbyOptions
-	122, // 142: forestall.v1.Resource.positions:type_name -> forestall.v1.StandbyPositions
-	54,  // 143: forestall.v1.Resource.repair:type_name -> forestall.v1.RepairFailure
-	137, // 144: forestall.v1.RepairFailure.at:type_name -> google.protobuf.Timestamp
-	56,  // 145: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
-	137, // 146: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
-	136, // 147: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
-	136, // 148: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
-	136, // 149: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
-	136, // 150: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
-	136, // 151: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
-	136, // 152: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
-	137, // 153: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
-	63,  // 154: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
-	56,  // 155: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
-	136, // 156: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
-	62,  // 157: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
-	63,  // 158: forestall.v1.NodeRisk.why:type_name -> forestall.v1.Contribution
-	58,  // 159: forestall.v1.HostReport.risk:type_name -> forestall.v1.NodeRisk
-	59,  // 160: forestall.v1.HostReport.watched:type_name -> forestall.v1.WatchedSeries
-	61,  // 161: forestall.v1.HostReport.watchdog:type_name -> forestall.v1.WatchdogCheck
-	137, // 162: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
-	66,  // 163: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
-	65,  // 164: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
-	106, // 165: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
-	115, // 166: forestall.v1.Observed.vm:type_name -> forestall.v1.VMInfo
-	122, // 167: forestall.v1.Observed.granted:type_name -> forestall.v1.StandbyPositions
-	105, // 168: forestall.v1.Observed.backup:type_name -> forestall.v1.BackupState
-	137, // 169: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
-	68,  // 170: forestall.v1.DataState.received:type_name -> forestall.v1.Position
-	68,  // 171: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
-	136, // 172: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
-	67,  // 173: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
-	133, // 174: forestall.v1.DataState.flushed:type_name -> forestall.v1.DataState.FlushedEntry
-	137, // 175: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
-	76,  // 176: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
-	87,  // 177: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
-	137, // 178: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
-	137, // 179: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
-	77,  // 180: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
-	134, // 181: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
-	68,  // 182: forestall.v1.Operation.final:type_name -> forestall.v1.Position
-	74,  // 183: forestall.v1.Operation.manual:type_name -> forestall.v1.ManualFailover
-	75,  // 184: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
-	136, // 185: forestall.v1.Operation.horizon:type_name -> google.protobuf.Duration
-	121, // 186: forestall.v1.Operation.target:type_name -> forestall.v1.RestoreTarget
-	70,  // 187: forestall.v1.Operation.progress:type_name -> forestall.v1.RolloutProgress
-	71,  // 188: forestall.v1.RolloutProgress.from:type_name -> forestall.v1.Version
-	71,  // 189: forestall.v1.RolloutProgress.to:type_name -> forestall.v1.Version
-	73,  // 190: forestall.v1.Revisions.earlier:type_name -> forestall.v1.Revision
-	7,   // 191: forestall.v1.Revision.spec:type_name -> forestall.v1.GroupSpec
-	136, // 192: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
-	136, // 193: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
-	45,  // 194: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
-	137, // 195: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
-	137, // 196: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
-	136, // 197: forestall.v1.StepRecord.paused:type_name -> google.protobuf.Duration
-	136, // 198: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
-	137, // 199: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
-	137, // 200: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
-	79,  // 201: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
-	138, // 202: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
-	77,  // 203: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
-	136, // 204: forestall.v1.Decision.horizon:type_name -> google.protobuf.Duration
-	137, // 205: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
-	137, // 206: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
-	137, // 207: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
-	137, // 208: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
-	137, // 209: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
-	83,  // 210: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
-	84,  // 211: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
-	84,  // 212: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
-	137, // 213: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
-	77,  // 214: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
-	136, // 215: forestall.v1.Alarm.horizon:type_name -> google.protobuf.Duration
-	137, // 216: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
-	137, // 217: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
-	30,  // 218: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
-	88,  // 219: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
-	137, // 220: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
-	92,  // 221: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
-	90,  // 222: forestall.v1.RouterStatus.reads:type_name -> forestall.v1.ReadStatus
-	93,  // 223: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
-	136, // 224: forestall.v1.EndpointStatus.longest_wait:type_name -> google.protobuf.Duration
-	136, // 225: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
-	95,  // 226: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
-	137, // 227: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
-	138, // 228: forestall.v1.Event.object:type_name -> google.protobuf.Struct
-	136, // 229: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
-	137, // 230: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	137, // 231: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	101, // 232: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
-	109, // 233: forestall.v1.JoinToken.scope:type_name -> forestall.v1.AccessScope
-	137, // 234: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
-	137, // 235: forestall.v1.Protection.checked_at:type_name -> google.protobuf.Timestamp
-	103, // 236: forestall.v1.Protection.environment:type_name -> forestall.v1.ProtectionLevel
-	137, // 237: forestall.v1.ProtectionLevel.checked_at:type_name -> google.protobuf.Timestamp
-	136, // 238: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
-	137, // 239: forestall.v1.BackupState.last_backup:type_name -> google.protobuf.Timestamp
-	137, // 240: forestall.v1.BackupState.due:type_name -> google.protobuf.Timestamp
-	137, // 241: forestall.v1.BackupState.last_archived:type_name -> google.protobuf.Timestamp
-	137, // 242: forestall.v1.BackupState.failing_since:type_name -> google.protobuf.Timestamp
-	107, // 243: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
-	110, // 244: forestall.v1.AccessScope.roles:type_name -> forestall.v1.RoleBinding
-	112, // 245: forestall.v1.LibvirtSpec.adopt:type_name -> forestall.v1.LibvirtAdopt
-	135, // 246: forestall.v1.LibvirtSpec.sizes:type_name -> forestall.v1.LibvirtSpec.SizesEntry
-	136, // 247: forestall.v1.LibvirtSpec.stop_grace:type_name -> google.protobuf.Duration
-	114, // 248: forestall.v1.LibvirtSpec.migration:type_name -> forestall.v1.MigrationSpec
-	136, // 249: forestall.v1.LibvirtSpec.reset_after:type_name -> google.protobuf.Duration
-	136, // 250: forestall.v1.MigrationSpec.timeout:type_name -> google.protobuf.Duration
-	136, // 251: forestall.v1.MigrationSpec.max_downtime:type_name -> google.protobuf.Duration
-	136, // 252: forestall.v1.RemedySpec.timeout:type_name -> google.protobuf.Duration
-	137, // 253: forestall.v1.RemedyAttempt.at:type_name -> google.protobuf.Timestamp
-	119, // 254: forestall.v1.RestoreSpec.from:type_name -> forestall.v1.PgBackRestSpec
-	121, // 255: forestall.v1.RestoreSpec.target:type_name -> forestall.v1.RestoreTarget
-	68,  // 256: forestall.v1.StandbyPositions.required:type_name -> forestall.v1.Position
-	68,  // 257: forestall.v1.StandbyPositions.replayed:type_name -> forestall.v1.Position
-	68,  // 258: forestall.v1.StandbyPositions.primary:type_name -> forestall.v1.Position
-	68,  // 259: forestall.v1.DataState.FlushedEntry.value:type_name -> forestall.v1.Position
-	113, // 260: forestall.v1.LibvirtSpec.SizesEntry.value:type_name -> forestall.v1.VMSize
-	261, // [261:261] is the sub-list for method output_type
-	261, // [261:261] is the sub-list for method input_type
-	261, // [261:261] is the sub-list for extension type_name
-	261, // [261:261] is the sub-list for extension extendee
-	0,   // [0:261] is the sub-list for field type_name
+	61,  // 12: forestall.v1.Node.kept_files:type_name -> forestall.v1.KeptFiles
+	138, // 13: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
+	12,  // 14: forestall.v1.GroupSpec.process:type_name -> forestall.v1.ProcessSpec
+	27,  // 15: forestall.v1.GroupSpec.metrics:type_name -> forestall.v1.MetricsSpec
+	8,   // 16: forestall.v1.GroupSpec.monitoring:type_name -> forestall.v1.MonitoringSpec
+	29,  // 17: forestall.v1.GroupSpec.probes:type_name -> forestall.v1.ProbeSpec
+	30,  // 18: forestall.v1.GroupSpec.listen:type_name -> forestall.v1.ListenSpec
+	33,  // 19: forestall.v1.GroupSpec.standbys:type_name -> forestall.v1.StandbyRule
+	38,  // 20: forestall.v1.GroupSpec.policy:type_name -> forestall.v1.Policy
+	13,  // 21: forestall.v1.GroupSpec.postgres:type_name -> forestall.v1.PostgresSpec
+	16,  // 22: forestall.v1.GroupSpec.redis:type_name -> forestall.v1.RedisSpec
+	15,  // 23: forestall.v1.GroupSpec.mysql:type_name -> forestall.v1.MySQLSpec
+	19,  // 24: forestall.v1.GroupSpec.external:type_name -> forestall.v1.ExternalSpec
+	22,  // 25: forestall.v1.GroupSpec.systemd:type_name -> forestall.v1.SystemdSpec
+	113, // 26: forestall.v1.GroupSpec.libvirt:type_name -> forestall.v1.LibvirtSpec
+	119, // 27: forestall.v1.GroupSpec.remedies:type_name -> forestall.v1.RemedySpec
+	34,  // 28: forestall.v1.GroupSpec.hosts:type_name -> forestall.v1.HostSelector
+	32,  // 29: forestall.v1.GroupSpec.role_checks:type_name -> forestall.v1.RoleChecksSpec
+	138, // 30: forestall.v1.GroupSpec.start_timeout:type_name -> google.protobuf.Duration
+	9,   // 31: forestall.v1.MonitoringSpec.signals:type_name -> forestall.v1.MonitoringSignal
+	10,  // 32: forestall.v1.MonitoringSpec.alerts:type_name -> forestall.v1.MonitoringAlert
+	126, // 33: forestall.v1.MonitoringSignal.attributes:type_name -> forestall.v1.MonitoringSignal.AttributesEntry
+	138, // 34: forestall.v1.MonitoringSignal.interval:type_name -> google.protobuf.Duration
+	138, // 35: forestall.v1.MonitoringSignal.max_age:type_name -> google.protobuf.Duration
+	127, // 36: forestall.v1.MonitoringAlert.labels:type_name -> forestall.v1.MonitoringAlert.LabelsEntry
+	138, // 37: forestall.v1.MonitoringAlert.max_age:type_name -> google.protobuf.Duration
+	128, // 38: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
+	25,  // 39: forestall.v1.ProcessSpec.limits:type_name -> forestall.v1.Limits
+	138, // 40: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
+	26,  // 41: forestall.v1.ProcessSpec.ready:type_name -> forestall.v1.HTTPCheck
+	26,  // 42: forestall.v1.ProcessSpec.drain:type_name -> forestall.v1.HTTPCheck
+	26,  // 43: forestall.v1.ProcessSpec.serve:type_name -> forestall.v1.HTTPCheck
+	129, // 44: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
+	138, // 45: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
+	138, // 46: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
+	14,  // 47: forestall.v1.PostgresSpec.adopt:type_name -> forestall.v1.AdoptSpec
+	14,  // 48: forestall.v1.PostgresSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
+	121, // 49: forestall.v1.PostgresSpec.pgbackrest:type_name -> forestall.v1.PgBackRestSpec
+	122, // 50: forestall.v1.PostgresSpec.restore:type_name -> forestall.v1.RestoreSpec
+	130, // 51: forestall.v1.MySQLSpec.settings:type_name -> forestall.v1.MySQLSpec.SettingsEntry
+	138, // 52: forestall.v1.MySQLSpec.drain_for:type_name -> google.protobuf.Duration
+	138, // 53: forestall.v1.MySQLSpec.stop_grace:type_name -> google.protobuf.Duration
+	14,  // 54: forestall.v1.MySQLSpec.adopt:type_name -> forestall.v1.AdoptSpec
+	14,  // 55: forestall.v1.MySQLSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
+	131, // 56: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
+	138, // 57: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
+	24,  // 58: forestall.v1.RedisSpec.users:type_name -> forestall.v1.RedisUser
+	17,  // 59: forestall.v1.RedisSpec.tls:type_name -> forestall.v1.RedisTLS
+	18,  // 60: forestall.v1.RedisSpec.adopt:type_name -> forestall.v1.RedisAdoptSpec
+	18,  // 61: forestall.v1.RedisSpec.adopt_replicas:type_name -> forestall.v1.RedisAdoptSpec
+	20,  // 62: forestall.v1.ExternalSpec.endpoints:type_name -> forestall.v1.ExternalEndpoint
+	21,  // 63: forestall.v1.ExternalSpec.snmp:type_name -> forestall.v1.SNMPSpec
+	138, // 64: forestall.v1.SNMPSpec.interval:type_name -> google.protobuf.Duration
+	23,  // 65: forestall.v1.SystemdSpec.units:type_name -> forestall.v1.SystemdUnit
+	138, // 66: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
+	28,  // 67: forestall.v1.MetricsSpec.limits:type_name -> forestall.v1.MetricLimit
+	26,  // 68: forestall.v1.ProbeSpec.http:type_name -> forestall.v1.HTTPCheck
+	138, // 69: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
+	138, // 70: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
+	132, // 71: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
+	138, // 72: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
+	138, // 73: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
+	138, // 74: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
+	31,  // 75: forestall.v1.ListenSpec.read_only:type_name -> forestall.v1.ReadOnlySpec
+	138, // 76: forestall.v1.ReadOnlySpec.max_lag:type_name -> google.protobuf.Duration
+	36,  // 77: forestall.v1.StandbyRule.when:type_name -> forestall.v1.StandbyWhen
+	37,  // 78: forestall.v1.StandbyRule.minimum:type_name -> forestall.v1.StandbyMinimum
+	34,  // 79: forestall.v1.StandbyRule.hosts:type_name -> forestall.v1.HostSelector
+	138, // 80: forestall.v1.StandbyRule.delay:type_name -> google.protobuf.Duration
+	133, // 81: forestall.v1.HostSelector.labels:type_name -> forestall.v1.HostSelector.LabelsEntry
+	138, // 82: forestall.v1.StandbyOptions.delay:type_name -> google.protobuf.Duration
+	134, // 83: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
+	138, // 84: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
+	39,  // 85: forestall.v1.Policy.suspicion:type_name -> forestall.v1.Suspicion
+	138, // 86: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
+	138, // 87: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
+	40,  // 88: forestall.v1.Policy.on_failure:type_name -> forestall.v1.OnFailure
+	41,  // 89: forestall.v1.Policy.canary:type_name -> forestall.v1.Canary
+	42,  // 90: forestall.v1.Policy.ramp:type_name -> forestall.v1.Ramp
+	138, // 91: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
+	138, // 92: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
+	43,  // 93: forestall.v1.Policy.failback:type_name -> forestall.v1.FailbackPolicy
+	138, // 94: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
+	44,  // 95: forestall.v1.Policy.benefit:type_name -> forestall.v1.Benefit
+	45,  // 96: forestall.v1.Policy.windows:type_name -> forestall.v1.Window
+	45,  // 97: forestall.v1.Policy.maintenance:type_name -> forestall.v1.Window
+	138, // 98: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
+	138, // 99: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
+	138, // 100: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
+	138, // 101: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
+	138, // 102: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
+	7,   // 103: forestall.v1.Group.spec:type_name -> forestall.v1.GroupSpec
+	139, // 104: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
+	139, // 105: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
+	139, // 106: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
+	89,  // 107: forestall.v1.Group.route:type_name -> forestall.v1.Route
+	139, // 108: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
+	53,  // 109: forestall.v1.Group.resources:type_name -> forestall.v1.Resource
+	57,  // 110: forestall.v1.Group.scores:type_name -> forestall.v1.FailureScore
+	93,  // 111: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
+	51,  // 112: forestall.v1.Group.sync:type_name -> forestall.v1.SyncState
+	52,  // 113: forestall.v1.Group.control_loss:type_name -> forestall.v1.ControlLoss
+	11,  // 114: forestall.v1.Group.unit_move:type_name -> forestall.v1.UnitMove
+	99,  // 115: forestall.v1.Group.lost_weights:type_name -> forestall.v1.LostWeight
+	98,  // 116: forestall.v1.Group.near:type_name -> forestall.v1.NearWork
+	49,  // 117: forestall.v1.Group.recovery:type_name -> forestall.v1.Recovery
+	104, // 118: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
+	120, // 119: forestall.v1.Group.remedies:type_name -> forestall.v1.RemedyAttempt
+	48,  // 120: forestall.v1.Group.reads:type_name -> forestall.v1.ReadEndpoint
+	74,  // 121: forestall.v1.Group.revisions:type_name -> forestall.v1.Revisions
+	47,  // 122: forestall.v1.Group.timing:type_name -> forestall.v1.Timing
+	138, // 123: forestall.v1.Group.tolerance:type_name -> google.protobuf.Duration
+	138, // 124: forestall.v1.Group.lease:type_name -> google.protobuf.Duration
+	61,  // 125: forestall.v1.Group.kept_files:type_name -> forestall.v1.KeptFiles
+	138, // 126: forestall.v1.Timing.lease:type_name -> google.protobuf.Duration
+	138, // 127: forestall.v1.Timing.outstanding:type_name -> google.protobuf.Duration
+	139, // 128: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
+	50,  // 129: forestall.v1.Recovery.found:type_name -> forestall.v1.Found
+	53,  // 130: forestall.v1.Found.resource:type_name -> forestall.v1.Resource
+	69,  // 131: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
+	69,  // 132: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
+	139, // 133: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
+	139, // 134: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
+	139, // 135: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
+	139, // 136: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
+	139, // 137: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
+	139, // 138: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
+	106, // 139: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
+	107, // 140: forestall.v1.Resource.backup:type_name -> forestall.v1.BackupState
+	108, // 141: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
+	117, // 142: forestall.v1.Resource.vm:type_name -> forestall.v1.VMInfo
+	35,  // 143: forestall.v1.Resource.standby:type_name -> forestall.v1.StandbyOptions
+	124, // 144: forestall.v1.Resource.positions:type_name -> forestall.v1.StandbyPositions
+	54,  // 145: forestall.v1.Resource.repair:type_name -> forestall.v1.RepairFailure
+	139, // 146: forestall.v1.RepairFailure.at:type_name -> google.protobuf.Timestamp
+	56,  // 147: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
+	139, // 148: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
+	138, // 149: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
+	138, // 150: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
+	138, // 151: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
+	138, // 152: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
+	138, // 153: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
+	138, // 154: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
+	139, // 155: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
+	65,  // 156: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
+	56,  // 157: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
+	138, // 158: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
+	64,  // 159: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
+	65,  // 160: forestall.v1.NodeRisk.why:type_name -> forestall.v1.Contribution
+	58,  // 161: forestall.v1.HostReport.risk:type_name -> forestall.v1.NodeRisk
+	59,  // 162: forestall.v1.HostReport.watched:type_name -> forestall.v1.WatchedSeries
+	63,  // 163: forestall.v1.HostReport.watchdog:type_name -> forestall.v1.WatchdogCheck
+	139, // 164: forestall.v1.KeptFiles.since:type_name -> google.protobuf.Timestamp
+	61,  // 165: forestall.v1.KeptReport.files:type_name -> forestall.v1.KeptFiles
+	139, // 166: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
+	68,  // 167: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
+	67,  // 168: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
+	108, // 169: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
+	117, // 170: forestall.v1.Observed.vm:type_name -> forestall.v1.VMInfo
+	124, // 171: forestall.v1.Observed.granted:type_name -> forestall.v1.StandbyPositions
+	107, // 172: forestall.v1.Observed.backup:type_name -> forestall.v1.BackupState
+	139, // 173: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
+	70,  // 174: forestall.v1.DataState.received:type_name -> forestall.v1.Position
+	70,  // 175: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
+	138, // 176: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
+	69,  // 177: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
+	135, // 178: forestall.v1.DataState.flushed:type_name -> forestall.v1.DataState.FlushedEntry
+	139, // 179: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
+	78,  // 180: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
+	89,  // 181: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
+	139, // 182: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
+	139, // 183: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
+	79,  // 184: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
+	136, // 185: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
+	70,  // 186: forestall.v1.Operation.final:type_name -> forestall.v1.Position
+	76,  // 187: forestall.v1.Operation.manual:type_name -> forestall.v1.ManualFailover
+	77,  // 188: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
+	138, // 189: forestall.v1.Operation.horizon:type_name -> google.protobuf.Duration
+	123, // 190: forestall.v1.Operation.target:type_name -> forestall.v1.RestoreTarget
+	72,  // 191: forestall.v1.Operation.progress:type_name -> forestall.v1.RolloutProgress
+	73,  // 192: forestall.v1.RolloutProgress.from:type_name -> forestall.v1.Version
+	73,  // 193: forestall.v1.RolloutProgress.to:type_name -> forestall.v1.Version
+	75,  // 194: forestall.v1.Revisions.earlier:type_name -> forestall.v1.Revision
+	7,   // 195: forestall.v1.Revision.spec:type_name -> forestall.v1.GroupSpec
+	138, // 196: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
+	138, // 197: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
+	45,  // 198: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
+	139, // 199: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
+	139, // 200: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
+	138, // 201: forestall.v1.StepRecord.paused:type_name -> google.protobuf.Duration
+	138, // 202: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
+	139, // 203: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
+	139, // 204: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
+	81,  // 205: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
+	140, // 206: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
+	79,  // 207: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
+	138, // 208: forestall.v1.Decision.horizon:type_name -> google.protobuf.Duration
+	139, // 209: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
+	139, // 210: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
+	139, // 211: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
+	139, // 212: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
+	139, // 213: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
+	85,  // 214: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
+	86,  // 215: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
+	86,  // 216: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
+	139, // 217: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
+	79,  // 218: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
+	138, // 219: forestall.v1.Alarm.horizon:type_name -> google.protobuf.Duration
+	139, // 220: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
+	139, // 221: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
+	30,  // 222: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
+	90,  // 223: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
+	139, // 224: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
+	94,  // 225: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
+	92,  // 226: forestall.v1.RouterStatus.reads:type_name -> forestall.v1.ReadStatus
+	95,  // 227: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
+	138, // 228: forestall.v1.EndpointStatus.longest_wait:type_name -> google.protobuf.Duration
+	138, // 229: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
+	97,  // 230: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
+	139, // 231: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
+	140, // 232: forestall.v1.Event.object:type_name -> google.protobuf.Struct
+	138, // 233: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
+	139, // 234: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	139, // 235: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	103, // 236: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
+	111, // 237: forestall.v1.JoinToken.scope:type_name -> forestall.v1.AccessScope
+	139, // 238: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
+	139, // 239: forestall.v1.Protection.checked_at:type_name -> google.protobuf.Timestamp
+	105, // 240: forestall.v1.Protection.environment:type_name -> forestall.v1.ProtectionLevel
+	139, // 241: forestall.v1.ProtectionLevel.checked_at:type_name -> google.protobuf.Timestamp
+	138, // 242: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
+	139, // 243: forestall.v1.BackupState.last_backup:type_name -> google.protobuf.Timestamp
+	139, // 244: forestall.v1.BackupState.due:type_name -> google.protobuf.Timestamp
+	139, // 245: forestall.v1.BackupState.last_archived:type_name -> google.protobuf.Timestamp
+	139, // 246: forestall.v1.BackupState.failing_since:type_name -> google.protobuf.Timestamp
+	109, // 247: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
+	112, // 248: forestall.v1.AccessScope.roles:type_name -> forestall.v1.RoleBinding
+	114, // 249: forestall.v1.LibvirtSpec.adopt:type_name -> forestall.v1.LibvirtAdopt
+	137, // 250: forestall.v1.LibvirtSpec.sizes:type_name -> forestall.v1.LibvirtSpec.SizesEntry
+	138, // 251: forestall.v1.LibvirtSpec.stop_grace:type_name -> google.protobuf.Duration
+	116, // 252: forestall.v1.LibvirtSpec.migration:type_name -> forestall.v1.MigrationSpec
+	138, // 253: forestall.v1.LibvirtSpec.reset_after:type_name -> google.protobuf.Duration
+	138, // 254: forestall.v1.MigrationSpec.timeout:type_name -> google.protobuf.Duration
+	138, // 255: forestall.v1.MigrationSpec.max_downtime:type_name -> google.protobuf.Duration
+	138, // 256: forestall.v1.RemedySpec.timeout:type_name -> google.protobuf.Duration
+	139, // 257: forestall.v1.RemedyAttempt.at:type_name -> google.protobuf.Timestamp
+	121, // 258: forestall.v1.RestoreSpec.from:type_name -> forestall.v1.PgBackRestSpec
+	123, // 259: forestall.v1.RestoreSpec.target:type_name -> forestall.v1.RestoreTarget
+	70,  // 260: forestall.v1.StandbyPositions.required:type_name -> forestall.v1.Position
+	70,  // 261: forestall.v1.StandbyPositions.replayed:type_name -> forestall.v1.Position
+	70,  // 262: forestall.v1.StandbyPositions.primary:type_name -> forestall.v1.Position
+	70,  // 263: forestall.v1.DataState.FlushedEntry.value:type_name -> forestall.v1.Position
+	115, // 264: forestall.v1.LibvirtSpec.SizesEntry.value:type_name -> forestall.v1.VMSize
+	265, // [265:265] is the sub-list for method output_type
+	265, // [265:265] is the sub-list for method input_type
+	265, // [265:265] is the sub-list for extension type_name
+	265, // [265:265] is the sub-list for extension extendee
+	0,   // [0:265] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_types_proto_init() }
@@ -13924,14 +14144,14 @@ func file_forestall_v1_types_proto_init() {
 	}
 	file_forestall_v1_types_proto_msgTypes[5].OneofWrappers = []any{}
 	file_forestall_v1_types_proto_msgTypes[6].OneofWrappers = []any{}
-	file_forestall_v1_types_proto_msgTypes[99].OneofWrappers = []any{}
+	file_forestall_v1_types_proto_msgTypes[101].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forestall_v1_types_proto_rawDesc), len(file_forestall_v1_types_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   136,
+			NumMessages:   138,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -124,6 +124,7 @@ var rules = map[string]rule{
 	forestallpb.ControlPlane_ListNodes_FullMethodName:           {need: Viewer, where: unlessStale},
 	forestallpb.ControlPlane_GetNode_FullMethodName:             {need: Viewer, where: unlessStale},
 	forestallpb.ControlPlane_PowerOnNode_FullMethodName:         {need: Operator, where: leader, write: true},
+	forestallpb.ControlPlane_DiscardKeptFiles_FullMethodName:    {need: Operator, where: leader, write: true},
 	forestallpb.ControlPlane_RemoveNode_FullMethodName:          {need: Admin, where: leader, write: true},
 	forestallpb.ControlPlane_ListServers_FullMethodName:         {need: Viewer, where: leaderIfKnown},
 	forestallpb.ControlPlane_RemoveServer_FullMethodName:        {need: Admin, where: leader, write: true},

@@ -218,6 +218,9 @@ func (v statusView) group(g forestall.Group) (*forestallpb.Group, error) {
 		}
 	}
 	out.OfferedBy = offeredBy(live, g)
+	if kept, ok := live.(KeptFilesLive); ok && v.leads {
+		out.KeptFiles, out.DataWarning = kept.KeptFilesOf(g)
+	}
 	out.Unchecked = unchecked(live, g.Spec.ID)
 	out.LostWeights = lostWeights(live, g.Spec.ID)
 	out.Reads = readEndpoints(live, g.Spec)
@@ -516,6 +519,9 @@ func node(live Live, n forestall.Node) (*forestallpb.Node, error) {
 	m.ShuttingDown, m.UsedSlots, m.Usage = seen.ShuttingDown, int32(seen.UsedSlots), seen.Usage
 	if live.Status().Leads() {
 		m.Connected = &seen.Connected
+		if kept, ok := live.(KeptFilesLive); ok {
+			m.KeptFiles = kept.KeptFilesOn(n.ID)
+		}
 	}
 	m.RouteFaults, err = routeFaults(live, func(f forestall.RouteFault) bool { return f.Node == n.ID })
 	return m, err

@@ -60,7 +60,7 @@ func TestEveryMethodEnforcesItsAccessRule(t *testing.T) {
 		ranks := []string{"", "agent/node-1", "operator/vi/viewer", "operator/op/operator", "operator/ap/approver", admin}
 		// least maps each method to the index in ranks of the lowest identity that may call it.
 		least := map[string]int{
-			"ApplyEnvironment": 3, "DeleteEnvironment": 3, "ApplyGroup": 3, "DeleteGroup": 3, "StartOperation": 3, "CancelOperation": 3, "PauseOperation": 3, "MarkOutcome": 3, "DemoteModel": 3, "AddModel": 3, "SetHold": 3, "LiftHold": 3, "ClearStorm": 3, "PowerOnNode": 3,
+			"ApplyEnvironment": 3, "DeleteEnvironment": 3, "ApplyGroup": 3, "DeleteGroup": 3, "DiscardKeptFiles": 3, "StartOperation": 3, "CancelOperation": 3, "PauseOperation": 3, "MarkOutcome": 3, "DemoteModel": 3, "AddModel": 3, "SetHold": 3, "LiftHold": 3, "ClearStorm": 3, "PowerOnNode": 3,
 			"ApproveOperation": 4, "PromoteModel": 4, "AcceptGroup": 4, "SaveSnapshot": 5, "StageSnapshot": 5, "RestoreSnapshot": 5, "WaiveNode": 5, "RemoveNode": 5, "RemoveServer": 5, "TransferLeadership": 5, "RaiseFeatureVersion": 5, "CreateToken": 5, "ListTokens": 5, "RevokeToken": 5,
 		}
 		for rank, who := range ranks {

@@ -377,6 +377,8 @@ func encodeCommand(c Command) (*wire.Command, error) {
 		w.Body = &wire.Command_JudgeRemedy{JudgeRemedy: text(c)}
 	case SteerRollout:
 		w.Body = &wire.Command_SteerRollout{SteerRollout: text(c)}
+	case NoteTraffic:
+		w.Body = &wire.Command_NoteTraffic{NoteTraffic: text(c)}
 	case SetPower:
 		w.Body = &wire.Command_SetPower{SetPower: text(c)}
 	case SetWatchdog:
@@ -668,6 +670,9 @@ func decodeCommand(w *wire.Command) (Command, error) {
 		return decoded(c, err)
 	case *wire.Command_SteerRollout:
 		c, err := decodeRecord[SteerRollout](b.SteerRollout)
+		return decoded(c, err)
+	case *wire.Command_NoteTraffic:
+		c, err := decodeRecord[NoteTraffic](b.NoteTraffic)
 		return decoded(c, err)
 	case *wire.Command_SetPower:
 		c, err := decodeRecord[SetPower](b.SetPower)

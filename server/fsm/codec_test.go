@@ -88,6 +88,7 @@ func everyCommand() []Command {
 		SettleLease{},
 		NoteLostCommits{},
 		SetPower{},
+		NoteTraffic{},
 		SetWatchdog{},
 		NoteRefusal{},
 		TakeLead{},

@@ -107,6 +107,7 @@ func (t *tx) startRecovery(cause string, seen uint64) {
 		t.watchdogs.del(string(n.ID)) // the lost entries may have ended the session
 	}
 	t.markHostsUnverified()
+	t.forgetTraffic()
 	t.emit(EventClusterRecovered, critical, forestall.Event{}, nil, "%s; workloads keep running, but each group's operations are blocked until you accept its running state: forestall group accept", cause)
 }
 
@@ -395,6 +396,7 @@ func (t *tx) acceptGroup(c AcceptGroup) error {
 		}
 	}
 	for _, r := range all {
+		r.Traffic = "" // an inventory may be older than the last requests
 		t.putResource(r)
 		if r.Role == forestall.RoleWriter {
 			t.resetSyncForNewWriter(r)

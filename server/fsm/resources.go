@@ -45,7 +45,7 @@ func (t *tx) addResource(c AddResource) error {
 	}
 	version := t.versionOf(r.ID, g, o)
 	r.Artifact, r.Revision = version.Artifact, version.Revision
-	r.HealthSince, r.PhaseSince = t.now, t.now
+	r.HealthSince, r.PhaseSince, r.Traffic = t.now, t.now, forestall.NeverServed
 	if err := cmp.Or(t.checkNotDelegatedIn(r.Group, r.Environment), t.mayPlaceAssumed(r), t.mayPlace(g, o, r, n)); err != nil {
 		return fmt.Errorf("add resource %s: %w", r.ID, err)
 	}

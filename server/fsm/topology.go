@@ -22,7 +22,7 @@ func (t *tx) setLagging(c SetLagging) error {
 }
 
 // putResource stores r with the fields that follow from its spec and its node.
-func (t *tx) putResource(r forestall.Resource) { t.State.putResource(t.withTopology(r)) }
+func (t *tx) putResource(r forestall.Resource) { t.State.putResource(t.withTraffic(t.withTopology(r))) }
 
 func (s State) withTopology(r forestall.Resource) forestall.Resource {
 	g, hasGroup := s.Group(r.Group)

@@ -301,4 +301,7 @@ var commandFeatures = []commandFeature{
 	field(PositiveProof, func(c EndOperation) bool { return c.Cause != "" || c.Remedy != "" }),
 	field(PositiveProof, func(c ImportGroups) bool { return slices.ContainsFunc(c.Transfer.Resources, hasFailedRepair) }),
 	field(PositiveProof, func(c AssumeGroup) bool { return slices.ContainsFunc(c.State.Resources, hasFailedRepair) }),
+	command[NoteTraffic](PositiveProof),
+	field(PositiveProof, func(c ImportGroups) bool { return slices.ContainsFunc(c.Transfer.Resources, hasTraffic) }),
+	field(PositiveProof, func(c AssumeGroup) bool { return slices.ContainsFunc(c.State.Resources, hasTraffic) }),
 }

@@ -229,6 +229,7 @@ type Command struct {
 	//	*Command_JudgeRemedy
 	//	*Command_SetWatchdog
 	//	*Command_SetPower
+	//	*Command_NoteTraffic
 	//	*Command_SteerRollout
 	Body          isCommand_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
@@ -936,6 +937,15 @@ func (x *Command) GetSetPower() []byte {
 	return nil
 }
 
+func (x *Command) GetNoteTraffic() []byte {
+	if x != nil {
+		if x, ok := x.Body.(*Command_NoteTraffic); ok {
+			return x.NoteTraffic
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetSteerRollout() []byte {
 	if x != nil {
 		if x, ok := x.Body.(*Command_SteerRollout); ok {
@@ -1241,6 +1251,10 @@ type Command_SetPower struct {
 	SetPower []byte `protobuf:"bytes,351,opt,name=set_power,json=setPower,proto3,oneof"` // JSON
 }
 
+type Command_NoteTraffic struct {
+	NoteTraffic []byte `protobuf:"bytes,810,opt,name=note_traffic,json=noteTraffic,proto3,oneof"` // JSON
+}
+
 type Command_SteerRollout struct {
 	SteerRollout []byte `protobuf:"bytes,410,opt,name=steer_rollout,json=steerRollout,proto3,oneof"` // JSON
 }
@@ -1390,6 +1404,8 @@ func (*Command_JudgeRemedy) isCommand_Body() {}
 func (*Command_SetWatchdog) isCommand_Body() {}
 
 func (*Command_SetPower) isCommand_Body() {}
+
+func (*Command_NoteTraffic) isCommand_Body() {}
 
 func (*Command_SteerRollout) isCommand_Body() {}
 
@@ -5376,7 +5392,7 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\aRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05actor\x18\x02 \x01(\tR\x05actor\x126\n" +
-	"\bcommands\x18\x03 \x03(\v2\x1a.forestall.wire.v1.CommandR\bcommands\"\xf5\"\n" +
+	"\bcommands\x18\x03 \x03(\v2\x1a.forestall.wire.v1.CommandR\bcommands\"\x9b#\n" +
 	"\aCommand\x12\x19\n" +
 	"\bmay_skip\x18\x01 \x01(\bR\amaySkip\x12C\n" +
 	"\finit_cluster\x18\n" +
@@ -5469,7 +5485,8 @@ const file_wire_wire_proto_rawDesc = "" +
 	"cancelMove\x12$\n" +
 	"\fjudge_remedy\x18\xfa\x01 \x01(\fH\x00R\vjudgeRemedy\x12$\n" +
 	"\fset_watchdog\x18\xde\x02 \x01(\fH\x00R\vsetWatchdog\x12\x1e\n" +
-	"\tset_power\x18\xdf\x02 \x01(\fH\x00R\bsetPower\x12&\n" +
+	"\tset_power\x18\xdf\x02 \x01(\fH\x00R\bsetPower\x12$\n" +
+	"\fnote_traffic\x18\xaa\x06 \x01(\fH\x00R\vnoteTraffic\x12&\n" +
 	"\rsteer_rollout\x18\x9a\x03 \x01(\fH\x00R\fsteerRolloutB\x06\n" +
 	"\x04bodyJ\x04\b\x02\x10\n" +
 	"\"U\n" +
@@ -5993,6 +6010,7 @@ func file_wire_wire_proto_init() {
 		(*Command_JudgeRemedy)(nil),
 		(*Command_SetWatchdog)(nil),
 		(*Command_SetPower)(nil),
+		(*Command_NoteTraffic)(nil),
 		(*Command_SteerRollout)(nil),
 	}
 	file_wire_wire_proto_msgTypes[57].OneofWrappers = []any{
