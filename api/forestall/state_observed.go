@@ -52,6 +52,8 @@ type Observed struct {
 	DataEmpty bool `json:"data_empty,omitempty"`
 	// Backup is set for a primary that archives its log.
 	Backup *BackupState `json:"backup,omitempty"`
+	// Checksums is nil if there is nothing to report, or if the server did not respond.
+	Checksums *ChecksumState `json:"checksums,omitempty"`
 }
 
 // ConfigState reports how a running resource differs from its group spec. The

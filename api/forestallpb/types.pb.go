@@ -6826,7 +6826,8 @@ type Observed struct {
 	Progress      bool                   `protobuf:"varint,13,opt,name=progress,proto3" json:"progress,omitempty"`                     // the resource has completed work since the previous status check
 	Fault         string                 `protobuf:"bytes,14,opt,name=fault,proto3" json:"fault,omitempty"`                            // why it rejects writes although it runs: no_space or storage
 	FaultWhy      string                 `protobuf:"bytes,15,opt,name=fault_why,json=faultWhy,proto3" json:"fault_why,omitempty"`
-	Backup        *BackupState           `protobuf:"bytes,620,opt,name=backup,proto3" json:"backup,omitempty"` // set for a primary that archives its log
+	Backup        *BackupState           `protobuf:"bytes,620,opt,name=backup,proto3" json:"backup,omitempty"`       // set for a primary that archives its log
+	Checksums     *ChecksumState         `protobuf:"bytes,770,opt,name=checksums,proto3" json:"checksums,omitempty"` // absent if there is nothing to report, or the server did not respond
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7036,6 +7037,66 @@ func (x *Observed) GetBackup() *BackupState {
 	return nil
 }
 
+func (x *Observed) GetChecksums() *ChecksumState {
+	if x != nil {
+		return x.Checksums
+	}
+	return nil
+}
+
+// ChecksumState reports the page checksum failures that a database server has counted.
+type ChecksumState struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Failed        []string               `protobuf:"bytes,1,rep,name=failed,proto3" json:"failed,omitempty"`                  // databases with a failure since their statistics were reset or lost in a crash
+	ResetAt       *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=reset_at,json=resetAt,proto3" json:"reset_at,omitempty"` // when an operator last reset the statistics of a database
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChecksumState) Reset() {
+	*x = ChecksumState{}
+	mi := &file_forestall_v1_types_proto_msgTypes[67]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChecksumState) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChecksumState) ProtoMessage() {}
+
+func (x *ChecksumState) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[67]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChecksumState.ProtoReflect.Descriptor instead.
+func (*ChecksumState) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{67}
+}
+
+func (x *ChecksumState) GetFailed() []string {
+	if x != nil {
+		return x.Failed
+	}
+	return nil
+}
+
+func (x *ChecksumState) GetResetAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.ResetAt
+	}
+	return nil
+}
+
 // BrokenGlass records a break-glass promotion, which an operator made without servers.
 type BrokenGlass struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -7051,7 +7112,7 @@ type BrokenGlass struct {
 
 func (x *BrokenGlass) Reset() {
 	*x = BrokenGlass{}
-	mi := &file_forestall_v1_types_proto_msgTypes[67]
+	mi := &file_forestall_v1_types_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7063,7 +7124,7 @@ func (x *BrokenGlass) String() string {
 func (*BrokenGlass) ProtoMessage() {}
 
 func (x *BrokenGlass) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[67]
+	mi := &file_forestall_v1_types_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7076,7 +7137,7 @@ func (x *BrokenGlass) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrokenGlass.ProtoReflect.Descriptor instead.
 func (*BrokenGlass) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{67}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *BrokenGlass) GetId() string {
@@ -7143,7 +7204,7 @@ type DataState struct {
 
 func (x *DataState) Reset() {
 	*x = DataState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[68]
+	mi := &file_forestall_v1_types_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7155,7 +7216,7 @@ func (x *DataState) String() string {
 func (*DataState) ProtoMessage() {}
 
 func (x *DataState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[68]
+	mi := &file_forestall_v1_types_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7168,7 +7229,7 @@ func (x *DataState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DataState.ProtoReflect.Descriptor instead.
 func (*DataState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{68}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *DataState) GetRole() string {
@@ -7273,7 +7334,7 @@ type Synchrony struct {
 
 func (x *Synchrony) Reset() {
 	*x = Synchrony{}
-	mi := &file_forestall_v1_types_proto_msgTypes[69]
+	mi := &file_forestall_v1_types_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7285,7 +7346,7 @@ func (x *Synchrony) String() string {
 func (*Synchrony) ProtoMessage() {}
 
 func (x *Synchrony) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[69]
+	mi := &file_forestall_v1_types_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7298,7 +7359,7 @@ func (x *Synchrony) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Synchrony.ProtoReflect.Descriptor instead.
 func (*Synchrony) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{69}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Synchrony) GetK() int32 {
@@ -7326,7 +7387,7 @@ type Position struct {
 
 func (x *Position) Reset() {
 	*x = Position{}
-	mi := &file_forestall_v1_types_proto_msgTypes[70]
+	mi := &file_forestall_v1_types_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7338,7 +7399,7 @@ func (x *Position) String() string {
 func (*Position) ProtoMessage() {}
 
 func (x *Position) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[70]
+	mi := &file_forestall_v1_types_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7351,7 +7412,7 @@ func (x *Position) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Position.ProtoReflect.Descriptor instead.
 func (*Position) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{70}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Position) GetTimeline() uint32 {
@@ -7423,7 +7484,7 @@ type Operation struct {
 
 func (x *Operation) Reset() {
 	*x = Operation{}
-	mi := &file_forestall_v1_types_proto_msgTypes[71]
+	mi := &file_forestall_v1_types_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7435,7 +7496,7 @@ func (x *Operation) String() string {
 func (*Operation) ProtoMessage() {}
 
 func (x *Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[71]
+	mi := &file_forestall_v1_types_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7448,7 +7509,7 @@ func (x *Operation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operation.ProtoReflect.Descriptor instead.
 func (*Operation) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{71}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Operation) GetId() string {
@@ -7785,7 +7846,7 @@ type RolloutProgress struct {
 
 func (x *RolloutProgress) Reset() {
 	*x = RolloutProgress{}
-	mi := &file_forestall_v1_types_proto_msgTypes[72]
+	mi := &file_forestall_v1_types_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7797,7 +7858,7 @@ func (x *RolloutProgress) String() string {
 func (*RolloutProgress) ProtoMessage() {}
 
 func (x *RolloutProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[72]
+	mi := &file_forestall_v1_types_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7810,7 +7871,7 @@ func (x *RolloutProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutProgress.ProtoReflect.Descriptor instead.
 func (*RolloutProgress) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{72}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *RolloutProgress) GetFrom() *Version {
@@ -7894,7 +7955,7 @@ type Version struct {
 
 func (x *Version) Reset() {
 	*x = Version{}
-	mi := &file_forestall_v1_types_proto_msgTypes[73]
+	mi := &file_forestall_v1_types_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7906,7 +7967,7 @@ func (x *Version) String() string {
 func (*Version) ProtoMessage() {}
 
 func (x *Version) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[73]
+	mi := &file_forestall_v1_types_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7919,7 +7980,7 @@ func (x *Version) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Version.ProtoReflect.Descriptor instead.
 func (*Version) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{73}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Version) GetArtifact() string {
@@ -7950,7 +8011,7 @@ type Revisions struct {
 
 func (x *Revisions) Reset() {
 	*x = Revisions{}
-	mi := &file_forestall_v1_types_proto_msgTypes[74]
+	mi := &file_forestall_v1_types_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7962,7 +8023,7 @@ func (x *Revisions) String() string {
 func (*Revisions) ProtoMessage() {}
 
 func (x *Revisions) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[74]
+	mi := &file_forestall_v1_types_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7975,7 +8036,7 @@ func (x *Revisions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revisions.ProtoReflect.Descriptor instead.
 func (*Revisions) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{74}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Revisions) GetLatest() int32 {
@@ -8024,7 +8085,7 @@ type Revision struct {
 
 func (x *Revision) Reset() {
 	*x = Revision{}
-	mi := &file_forestall_v1_types_proto_msgTypes[75]
+	mi := &file_forestall_v1_types_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8036,7 +8097,7 @@ func (x *Revision) String() string {
 func (*Revision) ProtoMessage() {}
 
 func (x *Revision) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[75]
+	mi := &file_forestall_v1_types_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8049,7 +8110,7 @@ func (x *Revision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revision.ProtoReflect.Descriptor instead.
 func (*Revision) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{75}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *Revision) GetNumber() int32 {
@@ -8081,7 +8142,7 @@ type ManualFailover struct {
 
 func (x *ManualFailover) Reset() {
 	*x = ManualFailover{}
-	mi := &file_forestall_v1_types_proto_msgTypes[76]
+	mi := &file_forestall_v1_types_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8093,7 +8154,7 @@ func (x *ManualFailover) String() string {
 func (*ManualFailover) ProtoMessage() {}
 
 func (x *ManualFailover) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[76]
+	mi := &file_forestall_v1_types_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8106,7 +8167,7 @@ func (x *ManualFailover) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManualFailover.ProtoReflect.Descriptor instead.
 func (*ManualFailover) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{76}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *ManualFailover) GetAcceptDataLoss() bool {
@@ -8147,7 +8208,7 @@ type RolloutSpec struct {
 
 func (x *RolloutSpec) Reset() {
 	*x = RolloutSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[77]
+	mi := &file_forestall_v1_types_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8159,7 +8220,7 @@ func (x *RolloutSpec) String() string {
 func (*RolloutSpec) ProtoMessage() {}
 
 func (x *RolloutSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[77]
+	mi := &file_forestall_v1_types_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8172,7 +8233,7 @@ func (x *RolloutSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutSpec.ProtoReflect.Descriptor instead.
 func (*RolloutSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{77}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *RolloutSpec) GetArtifact() string {
@@ -8245,7 +8306,7 @@ type StepRecord struct {
 
 func (x *StepRecord) Reset() {
 	*x = StepRecord{}
-	mi := &file_forestall_v1_types_proto_msgTypes[78]
+	mi := &file_forestall_v1_types_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8257,7 +8318,7 @@ func (x *StepRecord) String() string {
 func (*StepRecord) ProtoMessage() {}
 
 func (x *StepRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[78]
+	mi := &file_forestall_v1_types_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8270,7 +8331,7 @@ func (x *StepRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepRecord.ProtoReflect.Descriptor instead.
 func (*StepRecord) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{78}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *StepRecord) GetName() string {
@@ -8327,7 +8388,7 @@ type Outcome struct {
 
 func (x *Outcome) Reset() {
 	*x = Outcome{}
-	mi := &file_forestall_v1_types_proto_msgTypes[79]
+	mi := &file_forestall_v1_types_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8339,7 +8400,7 @@ func (x *Outcome) String() string {
 func (*Outcome) ProtoMessage() {}
 
 func (x *Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[79]
+	mi := &file_forestall_v1_types_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8352,7 +8413,7 @@ func (x *Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outcome.ProtoReflect.Descriptor instead.
 func (*Outcome) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{79}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *Outcome) GetLabel() string {
@@ -8415,7 +8476,7 @@ type Decision struct {
 
 func (x *Decision) Reset() {
 	*x = Decision{}
-	mi := &file_forestall_v1_types_proto_msgTypes[80]
+	mi := &file_forestall_v1_types_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8427,7 +8488,7 @@ func (x *Decision) String() string {
 func (*Decision) ProtoMessage() {}
 
 func (x *Decision) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[80]
+	mi := &file_forestall_v1_types_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8440,7 +8501,7 @@ func (x *Decision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Decision.ProtoReflect.Descriptor instead.
 func (*Decision) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{80}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Decision) GetId() string {
@@ -8624,7 +8685,7 @@ type Guard struct {
 
 func (x *Guard) Reset() {
 	*x = Guard{}
-	mi := &file_forestall_v1_types_proto_msgTypes[81]
+	mi := &file_forestall_v1_types_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8636,7 +8697,7 @@ func (x *Guard) String() string {
 func (*Guard) ProtoMessage() {}
 
 func (x *Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[81]
+	mi := &file_forestall_v1_types_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8649,7 +8710,7 @@ func (x *Guard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Guard.ProtoReflect.Descriptor instead.
 func (*Guard) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{81}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Guard) GetName() string {
@@ -8703,7 +8764,7 @@ type Hold struct {
 
 func (x *Hold) Reset() {
 	*x = Hold{}
-	mi := &file_forestall_v1_types_proto_msgTypes[82]
+	mi := &file_forestall_v1_types_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8715,7 +8776,7 @@ func (x *Hold) String() string {
 func (*Hold) ProtoMessage() {}
 
 func (x *Hold) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[82]
+	mi := &file_forestall_v1_types_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8728,7 +8789,7 @@ func (x *Hold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hold.ProtoReflect.Descriptor instead.
 func (*Hold) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{82}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Hold) GetMode() string {
@@ -8799,7 +8860,7 @@ type Storm struct {
 
 func (x *Storm) Reset() {
 	*x = Storm{}
-	mi := &file_forestall_v1_types_proto_msgTypes[83]
+	mi := &file_forestall_v1_types_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8811,7 +8872,7 @@ func (x *Storm) String() string {
 func (*Storm) ProtoMessage() {}
 
 func (x *Storm) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[83]
+	mi := &file_forestall_v1_types_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8824,7 +8885,7 @@ func (x *Storm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Storm.ProtoReflect.Descriptor instead.
 func (*Storm) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{83}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Storm) GetEnvironment() string {
@@ -8878,7 +8939,7 @@ type Model struct {
 
 func (x *Model) Reset() {
 	*x = Model{}
-	mi := &file_forestall_v1_types_proto_msgTypes[84]
+	mi := &file_forestall_v1_types_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8890,7 +8951,7 @@ func (x *Model) String() string {
 func (*Model) ProtoMessage() {}
 
 func (x *Model) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[84]
+	mi := &file_forestall_v1_types_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8903,7 +8964,7 @@ func (x *Model) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Model.ProtoReflect.Descriptor instead.
 func (*Model) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{84}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *Model) GetVersion() string {
@@ -9018,7 +9079,7 @@ type Promotion struct {
 
 func (x *Promotion) Reset() {
 	*x = Promotion{}
-	mi := &file_forestall_v1_types_proto_msgTypes[85]
+	mi := &file_forestall_v1_types_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9030,7 +9091,7 @@ func (x *Promotion) String() string {
 func (*Promotion) ProtoMessage() {}
 
 func (x *Promotion) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[85]
+	mi := &file_forestall_v1_types_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9043,7 +9104,7 @@ func (x *Promotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Promotion.ProtoReflect.Descriptor instead.
 func (*Promotion) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{85}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *Promotion) GetKnown() int32 {
@@ -9086,7 +9147,7 @@ type Tally struct {
 
 func (x *Tally) Reset() {
 	*x = Tally{}
-	mi := &file_forestall_v1_types_proto_msgTypes[86]
+	mi := &file_forestall_v1_types_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9098,7 +9159,7 @@ func (x *Tally) String() string {
 func (*Tally) ProtoMessage() {}
 
 func (x *Tally) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[86]
+	mi := &file_forestall_v1_types_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9111,7 +9172,7 @@ func (x *Tally) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tally.ProtoReflect.Descriptor instead.
 func (*Tally) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{86}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *Tally) GetAlarms() int32 {
@@ -9197,7 +9258,7 @@ type Alarm struct {
 
 func (x *Alarm) Reset() {
 	*x = Alarm{}
-	mi := &file_forestall_v1_types_proto_msgTypes[87]
+	mi := &file_forestall_v1_types_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9209,7 +9270,7 @@ func (x *Alarm) String() string {
 func (*Alarm) ProtoMessage() {}
 
 func (x *Alarm) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[87]
+	mi := &file_forestall_v1_types_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9222,7 +9283,7 @@ func (x *Alarm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alarm.ProtoReflect.Descriptor instead.
 func (*Alarm) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{87}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *Alarm) GetId() string {
@@ -9313,7 +9374,7 @@ type Alert struct {
 
 func (x *Alert) Reset() {
 	*x = Alert{}
-	mi := &file_forestall_v1_types_proto_msgTypes[88]
+	mi := &file_forestall_v1_types_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9325,7 +9386,7 @@ func (x *Alert) String() string {
 func (*Alert) ProtoMessage() {}
 
 func (x *Alert) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[88]
+	mi := &file_forestall_v1_types_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9338,7 +9399,7 @@ func (x *Alert) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alert.ProtoReflect.Descriptor instead.
 func (*Alert) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{88}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Alert) GetName() string {
@@ -9417,7 +9478,7 @@ type Route struct {
 
 func (x *Route) Reset() {
 	*x = Route{}
-	mi := &file_forestall_v1_types_proto_msgTypes[89]
+	mi := &file_forestall_v1_types_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9429,7 +9490,7 @@ func (x *Route) String() string {
 func (*Route) ProtoMessage() {}
 
 func (x *Route) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[89]
+	mi := &file_forestall_v1_types_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9442,7 +9503,7 @@ func (x *Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Route.ProtoReflect.Descriptor instead.
 func (*Route) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{89}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *Route) GetGroup() string {
@@ -9494,7 +9555,7 @@ type Endpoint struct {
 
 func (x *Endpoint) Reset() {
 	*x = Endpoint{}
-	mi := &file_forestall_v1_types_proto_msgTypes[90]
+	mi := &file_forestall_v1_types_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9506,7 +9567,7 @@ func (x *Endpoint) String() string {
 func (*Endpoint) ProtoMessage() {}
 
 func (x *Endpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[90]
+	mi := &file_forestall_v1_types_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9519,7 +9580,7 @@ func (x *Endpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Endpoint.ProtoReflect.Descriptor instead.
 func (*Endpoint) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{90}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *Endpoint) GetResource() string {
@@ -9581,7 +9642,7 @@ type RouterStatus struct {
 
 func (x *RouterStatus) Reset() {
 	*x = RouterStatus{}
-	mi := &file_forestall_v1_types_proto_msgTypes[91]
+	mi := &file_forestall_v1_types_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9593,7 +9654,7 @@ func (x *RouterStatus) String() string {
 func (*RouterStatus) ProtoMessage() {}
 
 func (x *RouterStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[91]
+	mi := &file_forestall_v1_types_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9606,7 +9667,7 @@ func (x *RouterStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterStatus.ProtoReflect.Descriptor instead.
 func (*RouterStatus) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{91}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *RouterStatus) GetGroup() string {
@@ -9685,7 +9746,7 @@ type ReadStatus struct {
 
 func (x *ReadStatus) Reset() {
 	*x = ReadStatus{}
-	mi := &file_forestall_v1_types_proto_msgTypes[92]
+	mi := &file_forestall_v1_types_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9697,7 +9758,7 @@ func (x *ReadStatus) String() string {
 func (*ReadStatus) ProtoMessage() {}
 
 func (x *ReadStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[92]
+	mi := &file_forestall_v1_types_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9710,7 +9771,7 @@ func (x *ReadStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadStatus.ProtoReflect.Descriptor instead.
 func (*ReadStatus) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{92}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *ReadStatus) GetResource() string {
@@ -9753,7 +9814,7 @@ type RouteFault struct {
 
 func (x *RouteFault) Reset() {
 	*x = RouteFault{}
-	mi := &file_forestall_v1_types_proto_msgTypes[93]
+	mi := &file_forestall_v1_types_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9765,7 +9826,7 @@ func (x *RouteFault) String() string {
 func (*RouteFault) ProtoMessage() {}
 
 func (x *RouteFault) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[93]
+	mi := &file_forestall_v1_types_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9778,7 +9839,7 @@ func (x *RouteFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteFault.ProtoReflect.Descriptor instead.
 func (*RouteFault) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{93}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *RouteFault) GetGroup() string {
@@ -9824,7 +9885,7 @@ type EndpointStatus struct {
 
 func (x *EndpointStatus) Reset() {
 	*x = EndpointStatus{}
-	mi := &file_forestall_v1_types_proto_msgTypes[94]
+	mi := &file_forestall_v1_types_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9836,7 +9897,7 @@ func (x *EndpointStatus) String() string {
 func (*EndpointStatus) ProtoMessage() {}
 
 func (x *EndpointStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[94]
+	mi := &file_forestall_v1_types_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9849,7 +9910,7 @@ func (x *EndpointStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointStatus.ProtoReflect.Descriptor instead.
 func (*EndpointStatus) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{94}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *EndpointStatus) GetResource() string {
@@ -9964,7 +10025,7 @@ type Copies struct {
 
 func (x *Copies) Reset() {
 	*x = Copies{}
-	mi := &file_forestall_v1_types_proto_msgTypes[95]
+	mi := &file_forestall_v1_types_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9976,7 +10037,7 @@ func (x *Copies) String() string {
 func (*Copies) ProtoMessage() {}
 
 func (x *Copies) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[95]
+	mi := &file_forestall_v1_types_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9989,7 +10050,7 @@ func (x *Copies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Copies.ProtoReflect.Descriptor instead.
 func (*Copies) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{95}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *Copies) GetTotal() uint64 {
@@ -10040,7 +10101,7 @@ type NeedlessMoves struct {
 
 func (x *NeedlessMoves) Reset() {
 	*x = NeedlessMoves{}
-	mi := &file_forestall_v1_types_proto_msgTypes[96]
+	mi := &file_forestall_v1_types_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10052,7 +10113,7 @@ func (x *NeedlessMoves) String() string {
 func (*NeedlessMoves) ProtoMessage() {}
 
 func (x *NeedlessMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[96]
+	mi := &file_forestall_v1_types_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10065,7 +10126,7 @@ func (x *NeedlessMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NeedlessMoves.ProtoReflect.Descriptor instead.
 func (*NeedlessMoves) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{96}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *NeedlessMoves) GetWatched() *durationpb.Duration {
@@ -10099,7 +10160,7 @@ type ThresholdMoves struct {
 
 func (x *ThresholdMoves) Reset() {
 	*x = ThresholdMoves{}
-	mi := &file_forestall_v1_types_proto_msgTypes[97]
+	mi := &file_forestall_v1_types_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10111,7 +10172,7 @@ func (x *ThresholdMoves) String() string {
 func (*ThresholdMoves) ProtoMessage() {}
 
 func (x *ThresholdMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[97]
+	mi := &file_forestall_v1_types_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10124,7 +10185,7 @@ func (x *ThresholdMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThresholdMoves.ProtoReflect.Descriptor instead.
 func (*ThresholdMoves) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{97}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *ThresholdMoves) GetPercent() int32 {
@@ -10153,7 +10214,7 @@ type NearWork struct {
 
 func (x *NearWork) Reset() {
 	*x = NearWork{}
-	mi := &file_forestall_v1_types_proto_msgTypes[98]
+	mi := &file_forestall_v1_types_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10165,7 +10226,7 @@ func (x *NearWork) String() string {
 func (*NearWork) ProtoMessage() {}
 
 func (x *NearWork) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[98]
+	mi := &file_forestall_v1_types_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10178,7 +10239,7 @@ func (x *NearWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NearWork.ProtoReflect.Descriptor instead.
 func (*NearWork) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{98}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *NearWork) GetEnvironment() string {
@@ -10208,7 +10269,7 @@ type LostWeight struct {
 
 func (x *LostWeight) Reset() {
 	*x = LostWeight{}
-	mi := &file_forestall_v1_types_proto_msgTypes[99]
+	mi := &file_forestall_v1_types_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10220,7 +10281,7 @@ func (x *LostWeight) String() string {
 func (*LostWeight) ProtoMessage() {}
 
 func (x *LostWeight) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[99]
+	mi := &file_forestall_v1_types_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10233,7 +10294,7 @@ func (x *LostWeight) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostWeight.ProtoReflect.Descriptor instead.
 func (*LostWeight) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{99}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *LostWeight) GetNode() string {
@@ -10284,7 +10345,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_forestall_v1_types_proto_msgTypes[100]
+	mi := &file_forestall_v1_types_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10296,7 +10357,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[100]
+	mi := &file_forestall_v1_types_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10309,7 +10370,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{100}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *Event) GetIndex() uint64 {
@@ -10415,7 +10476,7 @@ type Server struct {
 
 func (x *Server) Reset() {
 	*x = Server{}
-	mi := &file_forestall_v1_types_proto_msgTypes[101]
+	mi := &file_forestall_v1_types_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10427,7 +10488,7 @@ func (x *Server) String() string {
 func (*Server) ProtoMessage() {}
 
 func (x *Server) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[101]
+	mi := &file_forestall_v1_types_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10440,7 +10501,7 @@ func (x *Server) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Server.ProtoReflect.Descriptor instead.
 func (*Server) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{101}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *Server) GetId() string {
@@ -10532,7 +10593,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_forestall_v1_types_proto_msgTypes[102]
+	mi := &file_forestall_v1_types_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10544,7 +10605,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[102]
+	mi := &file_forestall_v1_types_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10557,7 +10618,7 @@ func (x *JoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinToken.ProtoReflect.Descriptor instead.
 func (*JoinToken) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{102}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *JoinToken) GetId() string {
@@ -10650,7 +10711,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_forestall_v1_types_proto_msgTypes[103]
+	mi := &file_forestall_v1_types_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10662,7 +10723,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[103]
+	mi := &file_forestall_v1_types_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10675,7 +10736,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{103}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *Grant) GetName() string {
@@ -10724,7 +10785,7 @@ type Protection struct {
 
 func (x *Protection) Reset() {
 	*x = Protection{}
-	mi := &file_forestall_v1_types_proto_msgTypes[104]
+	mi := &file_forestall_v1_types_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10736,7 +10797,7 @@ func (x *Protection) String() string {
 func (*Protection) ProtoMessage() {}
 
 func (x *Protection) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[104]
+	mi := &file_forestall_v1_types_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10749,7 +10810,7 @@ func (x *Protection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Protection.ProtoReflect.Descriptor instead.
 func (*Protection) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{104}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *Protection) GetState() string {
@@ -10822,7 +10883,7 @@ type ProtectionLevel struct {
 
 func (x *ProtectionLevel) Reset() {
 	*x = ProtectionLevel{}
-	mi := &file_forestall_v1_types_proto_msgTypes[105]
+	mi := &file_forestall_v1_types_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10834,7 +10895,7 @@ func (x *ProtectionLevel) String() string {
 func (*ProtectionLevel) ProtoMessage() {}
 
 func (x *ProtectionLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[105]
+	mi := &file_forestall_v1_types_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10847,7 +10908,7 @@ func (x *ProtectionLevel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProtectionLevel.ProtoReflect.Descriptor instead.
 func (*ProtectionLevel) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{105}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *ProtectionLevel) GetState() string {
@@ -10901,7 +10962,7 @@ type Replication struct {
 
 func (x *Replication) Reset() {
 	*x = Replication{}
-	mi := &file_forestall_v1_types_proto_msgTypes[106]
+	mi := &file_forestall_v1_types_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10913,7 +10974,7 @@ func (x *Replication) String() string {
 func (*Replication) ProtoMessage() {}
 
 func (x *Replication) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[106]
+	mi := &file_forestall_v1_types_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10926,7 +10987,7 @@ func (x *Replication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replication.ProtoReflect.Descriptor instead.
 func (*Replication) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{106}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *Replication) GetRole() string {
@@ -10996,7 +11057,7 @@ type BackupState struct {
 
 func (x *BackupState) Reset() {
 	*x = BackupState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[107]
+	mi := &file_forestall_v1_types_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11008,7 +11069,7 @@ func (x *BackupState) String() string {
 func (*BackupState) ProtoMessage() {}
 
 func (x *BackupState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[107]
+	mi := &file_forestall_v1_types_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11021,7 +11082,7 @@ func (x *BackupState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupState.ProtoReflect.Descriptor instead.
 func (*BackupState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{107}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *BackupState) GetLastBackup() *timestamppb.Timestamp {
@@ -11099,7 +11160,7 @@ type ConfigState struct {
 
 func (x *ConfigState) Reset() {
 	*x = ConfigState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[108]
+	mi := &file_forestall_v1_types_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11111,7 +11172,7 @@ func (x *ConfigState) String() string {
 func (*ConfigState) ProtoMessage() {}
 
 func (x *ConfigState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[108]
+	mi := &file_forestall_v1_types_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11124,7 +11185,7 @@ func (x *ConfigState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigState.ProtoReflect.Descriptor instead.
 func (*ConfigState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{108}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *ConfigState) GetSpec() string {
@@ -11160,7 +11221,7 @@ type PendingChange struct {
 
 func (x *PendingChange) Reset() {
 	*x = PendingChange{}
-	mi := &file_forestall_v1_types_proto_msgTypes[109]
+	mi := &file_forestall_v1_types_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11172,7 +11233,7 @@ func (x *PendingChange) String() string {
 func (*PendingChange) ProtoMessage() {}
 
 func (x *PendingChange) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[109]
+	mi := &file_forestall_v1_types_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11185,7 +11246,7 @@ func (x *PendingChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PendingChange.ProtoReflect.Descriptor instead.
 func (*PendingChange) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{109}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *PendingChange) GetField() string {
@@ -11225,7 +11286,7 @@ type SpecChange struct {
 
 func (x *SpecChange) Reset() {
 	*x = SpecChange{}
-	mi := &file_forestall_v1_types_proto_msgTypes[110]
+	mi := &file_forestall_v1_types_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11237,7 +11298,7 @@ func (x *SpecChange) String() string {
 func (*SpecChange) ProtoMessage() {}
 
 func (x *SpecChange) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[110]
+	mi := &file_forestall_v1_types_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11250,7 +11311,7 @@ func (x *SpecChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpecChange.ProtoReflect.Descriptor instead.
 func (*SpecChange) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{110}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *SpecChange) GetField() string {
@@ -11291,7 +11352,7 @@ type AccessScope struct {
 
 func (x *AccessScope) Reset() {
 	*x = AccessScope{}
-	mi := &file_forestall_v1_types_proto_msgTypes[111]
+	mi := &file_forestall_v1_types_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11303,7 +11364,7 @@ func (x *AccessScope) String() string {
 func (*AccessScope) ProtoMessage() {}
 
 func (x *AccessScope) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[111]
+	mi := &file_forestall_v1_types_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11316,7 +11377,7 @@ func (x *AccessScope) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessScope.ProtoReflect.Descriptor instead.
 func (*AccessScope) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{111}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *AccessScope) GetRoles() []*RoleBinding {
@@ -11338,7 +11399,7 @@ type RoleBinding struct {
 
 func (x *RoleBinding) Reset() {
 	*x = RoleBinding{}
-	mi := &file_forestall_v1_types_proto_msgTypes[112]
+	mi := &file_forestall_v1_types_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11350,7 +11411,7 @@ func (x *RoleBinding) String() string {
 func (*RoleBinding) ProtoMessage() {}
 
 func (x *RoleBinding) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[112]
+	mi := &file_forestall_v1_types_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11363,7 +11424,7 @@ func (x *RoleBinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoleBinding.ProtoReflect.Descriptor instead.
 func (*RoleBinding) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{112}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *RoleBinding) GetRole() string {
@@ -11418,7 +11479,7 @@ type LibvirtSpec struct {
 
 func (x *LibvirtSpec) Reset() {
 	*x = LibvirtSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[113]
+	mi := &file_forestall_v1_types_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11430,7 +11491,7 @@ func (x *LibvirtSpec) String() string {
 func (*LibvirtSpec) ProtoMessage() {}
 
 func (x *LibvirtSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[113]
+	mi := &file_forestall_v1_types_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11443,7 +11504,7 @@ func (x *LibvirtSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LibvirtSpec.ProtoReflect.Descriptor instead.
 func (*LibvirtSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{113}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *LibvirtSpec) GetUri() string {
@@ -11612,7 +11673,7 @@ type LibvirtAdopt struct {
 
 func (x *LibvirtAdopt) Reset() {
 	*x = LibvirtAdopt{}
-	mi := &file_forestall_v1_types_proto_msgTypes[114]
+	mi := &file_forestall_v1_types_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11624,7 +11685,7 @@ func (x *LibvirtAdopt) String() string {
 func (*LibvirtAdopt) ProtoMessage() {}
 
 func (x *LibvirtAdopt) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[114]
+	mi := &file_forestall_v1_types_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11637,7 +11698,7 @@ func (x *LibvirtAdopt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LibvirtAdopt.ProtoReflect.Descriptor instead.
 func (*LibvirtAdopt) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{114}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *LibvirtAdopt) GetNode() string {
@@ -11672,7 +11733,7 @@ type VMSize struct {
 
 func (x *VMSize) Reset() {
 	*x = VMSize{}
-	mi := &file_forestall_v1_types_proto_msgTypes[115]
+	mi := &file_forestall_v1_types_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11684,7 +11745,7 @@ func (x *VMSize) String() string {
 func (*VMSize) ProtoMessage() {}
 
 func (x *VMSize) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[115]
+	mi := &file_forestall_v1_types_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11697,7 +11758,7 @@ func (x *VMSize) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VMSize.ProtoReflect.Descriptor instead.
 func (*VMSize) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{115}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *VMSize) GetCpus() int32 {
@@ -11733,7 +11794,7 @@ type MigrationSpec struct {
 
 func (x *MigrationSpec) Reset() {
 	*x = MigrationSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[116]
+	mi := &file_forestall_v1_types_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11745,7 +11806,7 @@ func (x *MigrationSpec) String() string {
 func (*MigrationSpec) ProtoMessage() {}
 
 func (x *MigrationSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[116]
+	mi := &file_forestall_v1_types_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11758,7 +11819,7 @@ func (x *MigrationSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MigrationSpec.ProtoReflect.Descriptor instead.
 func (*MigrationSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{116}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *MigrationSpec) GetUri() string {
@@ -11844,7 +11905,7 @@ type VMInfo struct {
 
 func (x *VMInfo) Reset() {
 	*x = VMInfo{}
-	mi := &file_forestall_v1_types_proto_msgTypes[117]
+	mi := &file_forestall_v1_types_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11856,7 +11917,7 @@ func (x *VMInfo) String() string {
 func (*VMInfo) ProtoMessage() {}
 
 func (x *VMInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[117]
+	mi := &file_forestall_v1_types_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11869,7 +11930,7 @@ func (x *VMInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VMInfo.ProtoReflect.Descriptor instead.
 func (*VMInfo) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{117}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *VMInfo) GetDomain() string {
@@ -11916,7 +11977,7 @@ type VMTask struct {
 
 func (x *VMTask) Reset() {
 	*x = VMTask{}
-	mi := &file_forestall_v1_types_proto_msgTypes[118]
+	mi := &file_forestall_v1_types_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11928,7 +11989,7 @@ func (x *VMTask) String() string {
 func (*VMTask) ProtoMessage() {}
 
 func (x *VMTask) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[118]
+	mi := &file_forestall_v1_types_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11941,7 +12002,7 @@ func (x *VMTask) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VMTask.ProtoReflect.Descriptor instead.
 func (*VMTask) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{118}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *VMTask) GetDefinition() string {
@@ -12006,7 +12067,7 @@ type RemedySpec struct {
 
 func (x *RemedySpec) Reset() {
 	*x = RemedySpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[119]
+	mi := &file_forestall_v1_types_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12018,7 +12079,7 @@ func (x *RemedySpec) String() string {
 func (*RemedySpec) ProtoMessage() {}
 
 func (x *RemedySpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[119]
+	mi := &file_forestall_v1_types_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12031,7 +12092,7 @@ func (x *RemedySpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemedySpec.ProtoReflect.Descriptor instead.
 func (*RemedySpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{119}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *RemedySpec) GetSignal() string {
@@ -12079,7 +12140,7 @@ type RemedyAttempt struct {
 
 func (x *RemedyAttempt) Reset() {
 	*x = RemedyAttempt{}
-	mi := &file_forestall_v1_types_proto_msgTypes[120]
+	mi := &file_forestall_v1_types_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12091,7 +12152,7 @@ func (x *RemedyAttempt) String() string {
 func (*RemedyAttempt) ProtoMessage() {}
 
 func (x *RemedyAttempt) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[120]
+	mi := &file_forestall_v1_types_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12104,7 +12165,7 @@ func (x *RemedyAttempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemedyAttempt.ProtoReflect.Descriptor instead.
 func (*RemedyAttempt) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{120}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *RemedyAttempt) GetSignal() string {
@@ -12175,7 +12236,7 @@ type PgBackRestSpec struct {
 
 func (x *PgBackRestSpec) Reset() {
 	*x = PgBackRestSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[121]
+	mi := &file_forestall_v1_types_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12187,7 +12248,7 @@ func (x *PgBackRestSpec) String() string {
 func (*PgBackRestSpec) ProtoMessage() {}
 
 func (x *PgBackRestSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[121]
+	mi := &file_forestall_v1_types_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12200,7 +12261,7 @@ func (x *PgBackRestSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PgBackRestSpec.ProtoReflect.Descriptor instead.
 func (*PgBackRestSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{121}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *PgBackRestSpec) GetStanza() string {
@@ -12235,7 +12296,7 @@ type RestoreSpec struct {
 
 func (x *RestoreSpec) Reset() {
 	*x = RestoreSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[122]
+	mi := &file_forestall_v1_types_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12247,7 +12308,7 @@ func (x *RestoreSpec) String() string {
 func (*RestoreSpec) ProtoMessage() {}
 
 func (x *RestoreSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[122]
+	mi := &file_forestall_v1_types_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12260,7 +12321,7 @@ func (x *RestoreSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreSpec.ProtoReflect.Descriptor instead.
 func (*RestoreSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{122}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *RestoreSpec) GetFrom() *PgBackRestSpec {
@@ -12291,7 +12352,7 @@ type RestoreTarget struct {
 
 func (x *RestoreTarget) Reset() {
 	*x = RestoreTarget{}
-	mi := &file_forestall_v1_types_proto_msgTypes[123]
+	mi := &file_forestall_v1_types_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12303,7 +12364,7 @@ func (x *RestoreTarget) String() string {
 func (*RestoreTarget) ProtoMessage() {}
 
 func (x *RestoreTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[123]
+	mi := &file_forestall_v1_types_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12316,7 +12377,7 @@ func (x *RestoreTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreTarget.ProtoReflect.Descriptor instead.
 func (*RestoreTarget) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{123}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *RestoreTarget) GetTime() string {
@@ -12367,7 +12428,7 @@ type StandbyPositions struct {
 
 func (x *StandbyPositions) Reset() {
 	*x = StandbyPositions{}
-	mi := &file_forestall_v1_types_proto_msgTypes[124]
+	mi := &file_forestall_v1_types_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12379,7 +12440,7 @@ func (x *StandbyPositions) String() string {
 func (*StandbyPositions) ProtoMessage() {}
 
 func (x *StandbyPositions) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[124]
+	mi := &file_forestall_v1_types_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12392,7 +12453,7 @@ func (x *StandbyPositions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyPositions.ProtoReflect.Descriptor instead.
 func (*StandbyPositions) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{124}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *StandbyPositions) GetRequired() *Position {
@@ -13150,7 +13211,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x06signal\x18\x01 \x01(\tR\x06signal\x12\x18\n" +
 	"\apercent\x18\x02 \x01(\x01R\apercent\x12\x14\n" +
 	"\x05cause\x18\x03 \x01(\tR\x05cause\x12\x16\n" +
-	"\x06reason\x18\x04 \x01(\tR\x06reason\"\xab\x06\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\"\xe7\x06\n" +
 	"\bObserved\x12\x1a\n" +
 	"\bresource\x18\x01 \x01(\tR\bresource\x12\x18\n" +
 	"\arunning\x18\x02 \x01(\tR\arunning\x12\x12\n" +
@@ -13180,7 +13241,11 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\bprogress\x18\r \x01(\bR\bprogress\x12\x14\n" +
 	"\x05fault\x18\x0e \x01(\tR\x05fault\x12\x1b\n" +
 	"\tfault_why\x18\x0f \x01(\tR\bfaultWhy\x122\n" +
-	"\x06backup\x18\xec\x04 \x01(\v2\x19.forestall.v1.BackupStateR\x06backup\"\xa3\x01\n" +
+	"\x06backup\x18\xec\x04 \x01(\v2\x19.forestall.v1.BackupStateR\x06backup\x12:\n" +
+	"\tchecksums\x18\x82\x06 \x01(\v2\x1b.forestall.v1.ChecksumStateR\tchecksums\"^\n" +
+	"\rChecksumState\x12\x16\n" +
+	"\x06failed\x18\x01 \x03(\tR\x06failed\x125\n" +
+	"\breset_at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\aresetAt\"\xa3\x01\n" +
 	"\vBrokenGlass\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
 	"\bresource\x18\x02 \x01(\tR\bresource\x12\x14\n" +
@@ -13720,7 +13785,7 @@ func file_forestall_v1_types_proto_rawDescGZIP() []byte {
 	return file_forestall_v1_types_proto_rawDescData
 }
 
-var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 138)
+var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 139)
 var file_forestall_v1_types_proto_goTypes = []any{
 	(*Environment)(nil),           // 0: forestall.v1.Environment
 	(*HostProvider)(nil),          // 1: forestall.v1.HostProvider
@@ -13789,96 +13854,97 @@ var file_forestall_v1_types_proto_goTypes = []any{
 	(*ShadowScore)(nil),           // 64: forestall.v1.ShadowScore
 	(*Contribution)(nil),          // 65: forestall.v1.Contribution
 	(*Observed)(nil),              // 66: forestall.v1.Observed
-	(*BrokenGlass)(nil),           // 67: forestall.v1.BrokenGlass
-	(*DataState)(nil),             // 68: forestall.v1.DataState
-	(*Synchrony)(nil),             // 69: forestall.v1.Synchrony
-	(*Position)(nil),              // 70: forestall.v1.Position
-	(*Operation)(nil),             // 71: forestall.v1.Operation
-	(*RolloutProgress)(nil),       // 72: forestall.v1.RolloutProgress
-	(*Version)(nil),               // 73: forestall.v1.Version
-	(*Revisions)(nil),             // 74: forestall.v1.Revisions
-	(*Revision)(nil),              // 75: forestall.v1.Revision
-	(*ManualFailover)(nil),        // 76: forestall.v1.ManualFailover
-	(*RolloutSpec)(nil),           // 77: forestall.v1.RolloutSpec
-	(*StepRecord)(nil),            // 78: forestall.v1.StepRecord
-	(*Outcome)(nil),               // 79: forestall.v1.Outcome
-	(*Decision)(nil),              // 80: forestall.v1.Decision
-	(*Guard)(nil),                 // 81: forestall.v1.Guard
-	(*Hold)(nil),                  // 82: forestall.v1.Hold
-	(*Storm)(nil),                 // 83: forestall.v1.Storm
-	(*Model)(nil),                 // 84: forestall.v1.Model
-	(*Promotion)(nil),             // 85: forestall.v1.Promotion
-	(*Tally)(nil),                 // 86: forestall.v1.Tally
-	(*Alarm)(nil),                 // 87: forestall.v1.Alarm
-	(*Alert)(nil),                 // 88: forestall.v1.Alert
-	(*Route)(nil),                 // 89: forestall.v1.Route
-	(*Endpoint)(nil),              // 90: forestall.v1.Endpoint
-	(*RouterStatus)(nil),          // 91: forestall.v1.RouterStatus
-	(*ReadStatus)(nil),            // 92: forestall.v1.ReadStatus
-	(*RouteFault)(nil),            // 93: forestall.v1.RouteFault
-	(*EndpointStatus)(nil),        // 94: forestall.v1.EndpointStatus
-	(*Copies)(nil),                // 95: forestall.v1.Copies
-	(*NeedlessMoves)(nil),         // 96: forestall.v1.NeedlessMoves
-	(*ThresholdMoves)(nil),        // 97: forestall.v1.ThresholdMoves
-	(*NearWork)(nil),              // 98: forestall.v1.NearWork
-	(*LostWeight)(nil),            // 99: forestall.v1.LostWeight
-	(*Event)(nil),                 // 100: forestall.v1.Event
-	(*Server)(nil),                // 101: forestall.v1.Server
-	(*JoinToken)(nil),             // 102: forestall.v1.JoinToken
-	(*Grant)(nil),                 // 103: forestall.v1.Grant
-	(*Protection)(nil),            // 104: forestall.v1.Protection
-	(*ProtectionLevel)(nil),       // 105: forestall.v1.ProtectionLevel
-	(*Replication)(nil),           // 106: forestall.v1.Replication
-	(*BackupState)(nil),           // 107: forestall.v1.BackupState
-	(*ConfigState)(nil),           // 108: forestall.v1.ConfigState
-	(*PendingChange)(nil),         // 109: forestall.v1.PendingChange
-	(*SpecChange)(nil),            // 110: forestall.v1.SpecChange
-	(*AccessScope)(nil),           // 111: forestall.v1.AccessScope
-	(*RoleBinding)(nil),           // 112: forestall.v1.RoleBinding
-	(*LibvirtSpec)(nil),           // 113: forestall.v1.LibvirtSpec
-	(*LibvirtAdopt)(nil),          // 114: forestall.v1.LibvirtAdopt
-	(*VMSize)(nil),                // 115: forestall.v1.VMSize
-	(*MigrationSpec)(nil),         // 116: forestall.v1.MigrationSpec
-	(*VMInfo)(nil),                // 117: forestall.v1.VMInfo
-	(*VMTask)(nil),                // 118: forestall.v1.VMTask
-	(*RemedySpec)(nil),            // 119: forestall.v1.RemedySpec
-	(*RemedyAttempt)(nil),         // 120: forestall.v1.RemedyAttempt
-	(*PgBackRestSpec)(nil),        // 121: forestall.v1.PgBackRestSpec
-	(*RestoreSpec)(nil),           // 122: forestall.v1.RestoreSpec
-	(*RestoreTarget)(nil),         // 123: forestall.v1.RestoreTarget
-	(*StandbyPositions)(nil),      // 124: forestall.v1.StandbyPositions
-	nil,                           // 125: forestall.v1.Node.LabelsEntry
-	nil,                           // 126: forestall.v1.MonitoringSignal.AttributesEntry
-	nil,                           // 127: forestall.v1.MonitoringAlert.LabelsEntry
-	nil,                           // 128: forestall.v1.ProcessSpec.EnvEntry
-	nil,                           // 129: forestall.v1.PostgresSpec.SettingsEntry
-	nil,                           // 130: forestall.v1.MySQLSpec.SettingsEntry
-	nil,                           // 131: forestall.v1.RedisSpec.SettingsEntry
-	nil,                           // 132: forestall.v1.ProbeSpec.OptionsEntry
-	nil,                           // 133: forestall.v1.HostSelector.LabelsEntry
-	nil,                           // 134: forestall.v1.Policy.AutonomyForEntry
-	nil,                           // 135: forestall.v1.DataState.FlushedEntry
-	nil,                           // 136: forestall.v1.Operation.WeightsEntry
-	nil,                           // 137: forestall.v1.LibvirtSpec.SizesEntry
-	(*durationpb.Duration)(nil),   // 138: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 139: google.protobuf.Timestamp
-	(*structpb.Struct)(nil),       // 140: google.protobuf.Struct
+	(*ChecksumState)(nil),         // 67: forestall.v1.ChecksumState
+	(*BrokenGlass)(nil),           // 68: forestall.v1.BrokenGlass
+	(*DataState)(nil),             // 69: forestall.v1.DataState
+	(*Synchrony)(nil),             // 70: forestall.v1.Synchrony
+	(*Position)(nil),              // 71: forestall.v1.Position
+	(*Operation)(nil),             // 72: forestall.v1.Operation
+	(*RolloutProgress)(nil),       // 73: forestall.v1.RolloutProgress
+	(*Version)(nil),               // 74: forestall.v1.Version
+	(*Revisions)(nil),             // 75: forestall.v1.Revisions
+	(*Revision)(nil),              // 76: forestall.v1.Revision
+	(*ManualFailover)(nil),        // 77: forestall.v1.ManualFailover
+	(*RolloutSpec)(nil),           // 78: forestall.v1.RolloutSpec
+	(*StepRecord)(nil),            // 79: forestall.v1.StepRecord
+	(*Outcome)(nil),               // 80: forestall.v1.Outcome
+	(*Decision)(nil),              // 81: forestall.v1.Decision
+	(*Guard)(nil),                 // 82: forestall.v1.Guard
+	(*Hold)(nil),                  // 83: forestall.v1.Hold
+	(*Storm)(nil),                 // 84: forestall.v1.Storm
+	(*Model)(nil),                 // 85: forestall.v1.Model
+	(*Promotion)(nil),             // 86: forestall.v1.Promotion
+	(*Tally)(nil),                 // 87: forestall.v1.Tally
+	(*Alarm)(nil),                 // 88: forestall.v1.Alarm
+	(*Alert)(nil),                 // 89: forestall.v1.Alert
+	(*Route)(nil),                 // 90: forestall.v1.Route
+	(*Endpoint)(nil),              // 91: forestall.v1.Endpoint
+	(*RouterStatus)(nil),          // 92: forestall.v1.RouterStatus
+	(*ReadStatus)(nil),            // 93: forestall.v1.ReadStatus
+	(*RouteFault)(nil),            // 94: forestall.v1.RouteFault
+	(*EndpointStatus)(nil),        // 95: forestall.v1.EndpointStatus
+	(*Copies)(nil),                // 96: forestall.v1.Copies
+	(*NeedlessMoves)(nil),         // 97: forestall.v1.NeedlessMoves
+	(*ThresholdMoves)(nil),        // 98: forestall.v1.ThresholdMoves
+	(*NearWork)(nil),              // 99: forestall.v1.NearWork
+	(*LostWeight)(nil),            // 100: forestall.v1.LostWeight
+	(*Event)(nil),                 // 101: forestall.v1.Event
+	(*Server)(nil),                // 102: forestall.v1.Server
+	(*JoinToken)(nil),             // 103: forestall.v1.JoinToken
+	(*Grant)(nil),                 // 104: forestall.v1.Grant
+	(*Protection)(nil),            // 105: forestall.v1.Protection
+	(*ProtectionLevel)(nil),       // 106: forestall.v1.ProtectionLevel
+	(*Replication)(nil),           // 107: forestall.v1.Replication
+	(*BackupState)(nil),           // 108: forestall.v1.BackupState
+	(*ConfigState)(nil),           // 109: forestall.v1.ConfigState
+	(*PendingChange)(nil),         // 110: forestall.v1.PendingChange
+	(*SpecChange)(nil),            // 111: forestall.v1.SpecChange
+	(*AccessScope)(nil),           // 112: forestall.v1.AccessScope
+	(*RoleBinding)(nil),           // 113: forestall.v1.RoleBinding
+	(*LibvirtSpec)(nil),           // 114: forestall.v1.LibvirtSpec
+	(*LibvirtAdopt)(nil),          // 115: forestall.v1.LibvirtAdopt
+	(*VMSize)(nil),                // 116: forestall.v1.VMSize
+	(*MigrationSpec)(nil),         // 117: forestall.v1.MigrationSpec
+	(*VMInfo)(nil),                // 118: forestall.v1.VMInfo
+	(*VMTask)(nil),                // 119: forestall.v1.VMTask
+	(*RemedySpec)(nil),            // 120: forestall.v1.RemedySpec
+	(*RemedyAttempt)(nil),         // 121: forestall.v1.RemedyAttempt
+	(*PgBackRestSpec)(nil),        // 122: forestall.v1.PgBackRestSpec
+	(*RestoreSpec)(nil),           // 123: forestall.v1.RestoreSpec
+	(*RestoreTarget)(nil),         // 124: forestall.v1.RestoreTarget
+	(*StandbyPositions)(nil),      // 125: forestall.v1.StandbyPositions
+	nil,                           // 126: forestall.v1.Node.LabelsEntry
+	nil,                           // 127: forestall.v1.MonitoringSignal.AttributesEntry
+	nil,                           // 128: forestall.v1.MonitoringAlert.LabelsEntry
+	nil,                           // 129: forestall.v1.ProcessSpec.EnvEntry
+	nil,                           // 130: forestall.v1.PostgresSpec.SettingsEntry
+	nil,                           // 131: forestall.v1.MySQLSpec.SettingsEntry
+	nil,                           // 132: forestall.v1.RedisSpec.SettingsEntry
+	nil,                           // 133: forestall.v1.ProbeSpec.OptionsEntry
+	nil,                           // 134: forestall.v1.HostSelector.LabelsEntry
+	nil,                           // 135: forestall.v1.Policy.AutonomyForEntry
+	nil,                           // 136: forestall.v1.DataState.FlushedEntry
+	nil,                           // 137: forestall.v1.Operation.WeightsEntry
+	nil,                           // 138: forestall.v1.LibvirtSpec.SizesEntry
+	(*durationpb.Duration)(nil),   // 139: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 140: google.protobuf.Timestamp
+	(*structpb.Struct)(nil),       // 141: google.protobuf.Struct
 }
 var file_forestall_v1_types_proto_depIdxs = []int32{
 	1,   // 0: forestall.v1.Environment.provider:type_name -> forestall.v1.HostProvider
 	2,   // 1: forestall.v1.HostProvider.sizes:type_name -> forestall.v1.HostSize
-	138, // 2: forestall.v1.HostProvider.join_timeout:type_name -> google.protobuf.Duration
-	138, // 3: forestall.v1.HostProvider.idle_timeout:type_name -> google.protobuf.Duration
+	139, // 2: forestall.v1.HostProvider.join_timeout:type_name -> google.protobuf.Duration
+	139, // 3: forestall.v1.HostProvider.idle_timeout:type_name -> google.protobuf.Duration
 	3,   // 4: forestall.v1.HostProvider.libvirt:type_name -> forestall.v1.LibvirtProvider
 	4,   // 5: forestall.v1.HostProvider.ec2:type_name -> forestall.v1.EC2Provider
-	139, // 6: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
-	139, // 7: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
-	93,  // 8: forestall.v1.Node.route_faults:type_name -> forestall.v1.RouteFault
+	140, // 6: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
+	140, // 7: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
+	94,  // 8: forestall.v1.Node.route_faults:type_name -> forestall.v1.RouteFault
 	58,  // 9: forestall.v1.Node.risk:type_name -> forestall.v1.NodeRisk
-	125, // 10: forestall.v1.Node.labels:type_name -> forestall.v1.Node.LabelsEntry
+	126, // 10: forestall.v1.Node.labels:type_name -> forestall.v1.Node.LabelsEntry
 	6,   // 11: forestall.v1.Node.usage:type_name -> forestall.v1.NodeUsage
 	61,  // 12: forestall.v1.Node.kept_files:type_name -> forestall.v1.KeptFiles
-	138, // 13: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
+	139, // 13: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
 	12,  // 14: forestall.v1.GroupSpec.process:type_name -> forestall.v1.ProcessSpec
 	27,  // 15: forestall.v1.GroupSpec.metrics:type_name -> forestall.v1.MetricsSpec
 	8,   // 16: forestall.v1.GroupSpec.monitoring:type_name -> forestall.v1.MonitoringSpec
@@ -13891,250 +13957,252 @@ var file_forestall_v1_types_proto_depIdxs = []int32{
 	15,  // 23: forestall.v1.GroupSpec.mysql:type_name -> forestall.v1.MySQLSpec
 	19,  // 24: forestall.v1.GroupSpec.external:type_name -> forestall.v1.ExternalSpec
 	22,  // 25: forestall.v1.GroupSpec.systemd:type_name -> forestall.v1.SystemdSpec
-	113, // 26: forestall.v1.GroupSpec.libvirt:type_name -> forestall.v1.LibvirtSpec
-	119, // 27: forestall.v1.GroupSpec.remedies:type_name -> forestall.v1.RemedySpec
+	114, // 26: forestall.v1.GroupSpec.libvirt:type_name -> forestall.v1.LibvirtSpec
+	120, // 27: forestall.v1.GroupSpec.remedies:type_name -> forestall.v1.RemedySpec
 	34,  // 28: forestall.v1.GroupSpec.hosts:type_name -> forestall.v1.HostSelector
 	32,  // 29: forestall.v1.GroupSpec.role_checks:type_name -> forestall.v1.RoleChecksSpec
-	138, // 30: forestall.v1.GroupSpec.start_timeout:type_name -> google.protobuf.Duration
+	139, // 30: forestall.v1.GroupSpec.start_timeout:type_name -> google.protobuf.Duration
 	9,   // 31: forestall.v1.MonitoringSpec.signals:type_name -> forestall.v1.MonitoringSignal
 	10,  // 32: forestall.v1.MonitoringSpec.alerts:type_name -> forestall.v1.MonitoringAlert
-	126, // 33: forestall.v1.MonitoringSignal.attributes:type_name -> forestall.v1.MonitoringSignal.AttributesEntry
-	138, // 34: forestall.v1.MonitoringSignal.interval:type_name -> google.protobuf.Duration
-	138, // 35: forestall.v1.MonitoringSignal.max_age:type_name -> google.protobuf.Duration
-	127, // 36: forestall.v1.MonitoringAlert.labels:type_name -> forestall.v1.MonitoringAlert.LabelsEntry
-	138, // 37: forestall.v1.MonitoringAlert.max_age:type_name -> google.protobuf.Duration
-	128, // 38: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
+	127, // 33: forestall.v1.MonitoringSignal.attributes:type_name -> forestall.v1.MonitoringSignal.AttributesEntry
+	139, // 34: forestall.v1.MonitoringSignal.interval:type_name -> google.protobuf.Duration
+	139, // 35: forestall.v1.MonitoringSignal.max_age:type_name -> google.protobuf.Duration
+	128, // 36: forestall.v1.MonitoringAlert.labels:type_name -> forestall.v1.MonitoringAlert.LabelsEntry
+	139, // 37: forestall.v1.MonitoringAlert.max_age:type_name -> google.protobuf.Duration
+	129, // 38: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
 	25,  // 39: forestall.v1.ProcessSpec.limits:type_name -> forestall.v1.Limits
-	138, // 40: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
+	139, // 40: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
 	26,  // 41: forestall.v1.ProcessSpec.ready:type_name -> forestall.v1.HTTPCheck
 	26,  // 42: forestall.v1.ProcessSpec.drain:type_name -> forestall.v1.HTTPCheck
 	26,  // 43: forestall.v1.ProcessSpec.serve:type_name -> forestall.v1.HTTPCheck
-	129, // 44: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
-	138, // 45: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
-	138, // 46: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
+	130, // 44: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
+	139, // 45: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
+	139, // 46: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
 	14,  // 47: forestall.v1.PostgresSpec.adopt:type_name -> forestall.v1.AdoptSpec
 	14,  // 48: forestall.v1.PostgresSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
-	121, // 49: forestall.v1.PostgresSpec.pgbackrest:type_name -> forestall.v1.PgBackRestSpec
-	122, // 50: forestall.v1.PostgresSpec.restore:type_name -> forestall.v1.RestoreSpec
-	130, // 51: forestall.v1.MySQLSpec.settings:type_name -> forestall.v1.MySQLSpec.SettingsEntry
-	138, // 52: forestall.v1.MySQLSpec.drain_for:type_name -> google.protobuf.Duration
-	138, // 53: forestall.v1.MySQLSpec.stop_grace:type_name -> google.protobuf.Duration
+	122, // 49: forestall.v1.PostgresSpec.pgbackrest:type_name -> forestall.v1.PgBackRestSpec
+	123, // 50: forestall.v1.PostgresSpec.restore:type_name -> forestall.v1.RestoreSpec
+	131, // 51: forestall.v1.MySQLSpec.settings:type_name -> forestall.v1.MySQLSpec.SettingsEntry
+	139, // 52: forestall.v1.MySQLSpec.drain_for:type_name -> google.protobuf.Duration
+	139, // 53: forestall.v1.MySQLSpec.stop_grace:type_name -> google.protobuf.Duration
 	14,  // 54: forestall.v1.MySQLSpec.adopt:type_name -> forestall.v1.AdoptSpec
 	14,  // 55: forestall.v1.MySQLSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
-	131, // 56: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
-	138, // 57: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
+	132, // 56: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
+	139, // 57: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
 	24,  // 58: forestall.v1.RedisSpec.users:type_name -> forestall.v1.RedisUser
 	17,  // 59: forestall.v1.RedisSpec.tls:type_name -> forestall.v1.RedisTLS
 	18,  // 60: forestall.v1.RedisSpec.adopt:type_name -> forestall.v1.RedisAdoptSpec
 	18,  // 61: forestall.v1.RedisSpec.adopt_replicas:type_name -> forestall.v1.RedisAdoptSpec
 	20,  // 62: forestall.v1.ExternalSpec.endpoints:type_name -> forestall.v1.ExternalEndpoint
 	21,  // 63: forestall.v1.ExternalSpec.snmp:type_name -> forestall.v1.SNMPSpec
-	138, // 64: forestall.v1.SNMPSpec.interval:type_name -> google.protobuf.Duration
+	139, // 64: forestall.v1.SNMPSpec.interval:type_name -> google.protobuf.Duration
 	23,  // 65: forestall.v1.SystemdSpec.units:type_name -> forestall.v1.SystemdUnit
-	138, // 66: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
+	139, // 66: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
 	28,  // 67: forestall.v1.MetricsSpec.limits:type_name -> forestall.v1.MetricLimit
 	26,  // 68: forestall.v1.ProbeSpec.http:type_name -> forestall.v1.HTTPCheck
-	138, // 69: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
-	138, // 70: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
-	132, // 71: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
-	138, // 72: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
-	138, // 73: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
-	138, // 74: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
+	139, // 69: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
+	139, // 70: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
+	133, // 71: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
+	139, // 72: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
+	139, // 73: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
+	139, // 74: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
 	31,  // 75: forestall.v1.ListenSpec.read_only:type_name -> forestall.v1.ReadOnlySpec
-	138, // 76: forestall.v1.ReadOnlySpec.max_lag:type_name -> google.protobuf.Duration
+	139, // 76: forestall.v1.ReadOnlySpec.max_lag:type_name -> google.protobuf.Duration
 	36,  // 77: forestall.v1.StandbyRule.when:type_name -> forestall.v1.StandbyWhen
 	37,  // 78: forestall.v1.StandbyRule.minimum:type_name -> forestall.v1.StandbyMinimum
 	34,  // 79: forestall.v1.StandbyRule.hosts:type_name -> forestall.v1.HostSelector
-	138, // 80: forestall.v1.StandbyRule.delay:type_name -> google.protobuf.Duration
-	133, // 81: forestall.v1.HostSelector.labels:type_name -> forestall.v1.HostSelector.LabelsEntry
-	138, // 82: forestall.v1.StandbyOptions.delay:type_name -> google.protobuf.Duration
-	134, // 83: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
-	138, // 84: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
+	139, // 80: forestall.v1.StandbyRule.delay:type_name -> google.protobuf.Duration
+	134, // 81: forestall.v1.HostSelector.labels:type_name -> forestall.v1.HostSelector.LabelsEntry
+	139, // 82: forestall.v1.StandbyOptions.delay:type_name -> google.protobuf.Duration
+	135, // 83: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
+	139, // 84: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
 	39,  // 85: forestall.v1.Policy.suspicion:type_name -> forestall.v1.Suspicion
-	138, // 86: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
-	138, // 87: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
+	139, // 86: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
+	139, // 87: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
 	40,  // 88: forestall.v1.Policy.on_failure:type_name -> forestall.v1.OnFailure
 	41,  // 89: forestall.v1.Policy.canary:type_name -> forestall.v1.Canary
 	42,  // 90: forestall.v1.Policy.ramp:type_name -> forestall.v1.Ramp
-	138, // 91: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
-	138, // 92: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
+	139, // 91: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
+	139, // 92: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
 	43,  // 93: forestall.v1.Policy.failback:type_name -> forestall.v1.FailbackPolicy
-	138, // 94: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
+	139, // 94: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
 	44,  // 95: forestall.v1.Policy.benefit:type_name -> forestall.v1.Benefit
 	45,  // 96: forestall.v1.Policy.windows:type_name -> forestall.v1.Window
 	45,  // 97: forestall.v1.Policy.maintenance:type_name -> forestall.v1.Window
-	138, // 98: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
-	138, // 99: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
-	138, // 100: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
-	138, // 101: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
-	138, // 102: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
+	139, // 98: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
+	139, // 99: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
+	139, // 100: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
+	139, // 101: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
+	139, // 102: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
 	7,   // 103: forestall.v1.Group.spec:type_name -> forestall.v1.GroupSpec
-	139, // 104: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
-	139, // 105: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
-	139, // 106: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
-	89,  // 107: forestall.v1.Group.route:type_name -> forestall.v1.Route
-	139, // 108: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
+	140, // 104: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
+	140, // 105: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
+	140, // 106: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
+	90,  // 107: forestall.v1.Group.route:type_name -> forestall.v1.Route
+	140, // 108: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
 	53,  // 109: forestall.v1.Group.resources:type_name -> forestall.v1.Resource
 	57,  // 110: forestall.v1.Group.scores:type_name -> forestall.v1.FailureScore
-	93,  // 111: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
+	94,  // 111: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
 	51,  // 112: forestall.v1.Group.sync:type_name -> forestall.v1.SyncState
 	52,  // 113: forestall.v1.Group.control_loss:type_name -> forestall.v1.ControlLoss
 	11,  // 114: forestall.v1.Group.unit_move:type_name -> forestall.v1.UnitMove
-	99,  // 115: forestall.v1.Group.lost_weights:type_name -> forestall.v1.LostWeight
-	98,  // 116: forestall.v1.Group.near:type_name -> forestall.v1.NearWork
+	100, // 115: forestall.v1.Group.lost_weights:type_name -> forestall.v1.LostWeight
+	99,  // 116: forestall.v1.Group.near:type_name -> forestall.v1.NearWork
 	49,  // 117: forestall.v1.Group.recovery:type_name -> forestall.v1.Recovery
-	104, // 118: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
-	120, // 119: forestall.v1.Group.remedies:type_name -> forestall.v1.RemedyAttempt
+	105, // 118: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
+	121, // 119: forestall.v1.Group.remedies:type_name -> forestall.v1.RemedyAttempt
 	48,  // 120: forestall.v1.Group.reads:type_name -> forestall.v1.ReadEndpoint
-	74,  // 121: forestall.v1.Group.revisions:type_name -> forestall.v1.Revisions
+	75,  // 121: forestall.v1.Group.revisions:type_name -> forestall.v1.Revisions
 	47,  // 122: forestall.v1.Group.timing:type_name -> forestall.v1.Timing
-	138, // 123: forestall.v1.Group.tolerance:type_name -> google.protobuf.Duration
-	138, // 124: forestall.v1.Group.lease:type_name -> google.protobuf.Duration
+	139, // 123: forestall.v1.Group.tolerance:type_name -> google.protobuf.Duration
+	139, // 124: forestall.v1.Group.lease:type_name -> google.protobuf.Duration
 	61,  // 125: forestall.v1.Group.kept_files:type_name -> forestall.v1.KeptFiles
-	138, // 126: forestall.v1.Timing.lease:type_name -> google.protobuf.Duration
-	138, // 127: forestall.v1.Timing.outstanding:type_name -> google.protobuf.Duration
-	139, // 128: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
+	139, // 126: forestall.v1.Timing.lease:type_name -> google.protobuf.Duration
+	139, // 127: forestall.v1.Timing.outstanding:type_name -> google.protobuf.Duration
+	140, // 128: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
 	50,  // 129: forestall.v1.Recovery.found:type_name -> forestall.v1.Found
 	53,  // 130: forestall.v1.Found.resource:type_name -> forestall.v1.Resource
-	69,  // 131: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
-	69,  // 132: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
-	139, // 133: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
-	139, // 134: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
-	139, // 135: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
-	139, // 136: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
-	139, // 137: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
-	139, // 138: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
-	106, // 139: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
-	107, // 140: forestall.v1.Resource.backup:type_name -> forestall.v1.BackupState
-	108, // 141: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
-	117, // 142: forestall.v1.Resource.vm:type_name -> forestall.v1.VMInfo
+	70,  // 131: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
+	70,  // 132: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
+	140, // 133: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
+	140, // 134: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
+	140, // 135: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
+	140, // 136: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
+	140, // 137: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
+	140, // 138: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
+	107, // 139: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
+	108, // 140: forestall.v1.Resource.backup:type_name -> forestall.v1.BackupState
+	109, // 141: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
+	118, // 142: forestall.v1.Resource.vm:type_name -> forestall.v1.VMInfo
 	35,  // 143: forestall.v1.Resource.standby:type_name -> forestall.v1.StandbyOptions
-	124, // 144: forestall.v1.Resource.positions:type_name -> forestall.v1.StandbyPositions
+	125, // 144: forestall.v1.Resource.positions:type_name -> forestall.v1.StandbyPositions
 	54,  // 145: forestall.v1.Resource.repair:type_name -> forestall.v1.RepairFailure
-	139, // 146: forestall.v1.RepairFailure.at:type_name -> google.protobuf.Timestamp
+	140, // 146: forestall.v1.RepairFailure.at:type_name -> google.protobuf.Timestamp
 	56,  // 147: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
-	139, // 148: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
-	138, // 149: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
-	138, // 150: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
-	138, // 151: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
-	138, // 152: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
-	138, // 153: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
-	138, // 154: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
-	139, // 155: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
+	140, // 148: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
+	139, // 149: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
+	139, // 150: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
+	139, // 151: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
+	139, // 152: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
+	139, // 153: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
+	139, // 154: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
+	140, // 155: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
 	65,  // 156: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
 	56,  // 157: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
-	138, // 158: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
+	139, // 158: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
 	64,  // 159: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
 	65,  // 160: forestall.v1.NodeRisk.why:type_name -> forestall.v1.Contribution
 	58,  // 161: forestall.v1.HostReport.risk:type_name -> forestall.v1.NodeRisk
 	59,  // 162: forestall.v1.HostReport.watched:type_name -> forestall.v1.WatchedSeries
 	63,  // 163: forestall.v1.HostReport.watchdog:type_name -> forestall.v1.WatchdogCheck
-	139, // 164: forestall.v1.KeptFiles.since:type_name -> google.protobuf.Timestamp
+	140, // 164: forestall.v1.KeptFiles.since:type_name -> google.protobuf.Timestamp
 	61,  // 165: forestall.v1.KeptReport.files:type_name -> forestall.v1.KeptFiles
-	139, // 166: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
-	68,  // 167: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
-	67,  // 168: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
-	108, // 169: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
-	117, // 170: forestall.v1.Observed.vm:type_name -> forestall.v1.VMInfo
-	124, // 171: forestall.v1.Observed.granted:type_name -> forestall.v1.StandbyPositions
-	107, // 172: forestall.v1.Observed.backup:type_name -> forestall.v1.BackupState
-	139, // 173: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
-	70,  // 174: forestall.v1.DataState.received:type_name -> forestall.v1.Position
-	70,  // 175: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
-	138, // 176: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
-	69,  // 177: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
-	135, // 178: forestall.v1.DataState.flushed:type_name -> forestall.v1.DataState.FlushedEntry
-	139, // 179: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
-	78,  // 180: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
-	89,  // 181: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
-	139, // 182: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
-	139, // 183: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
-	79,  // 184: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
-	136, // 185: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
-	70,  // 186: forestall.v1.Operation.final:type_name -> forestall.v1.Position
-	76,  // 187: forestall.v1.Operation.manual:type_name -> forestall.v1.ManualFailover
-	77,  // 188: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
-	138, // 189: forestall.v1.Operation.horizon:type_name -> google.protobuf.Duration
-	123, // 190: forestall.v1.Operation.target:type_name -> forestall.v1.RestoreTarget
-	72,  // 191: forestall.v1.Operation.progress:type_name -> forestall.v1.RolloutProgress
-	73,  // 192: forestall.v1.RolloutProgress.from:type_name -> forestall.v1.Version
-	73,  // 193: forestall.v1.RolloutProgress.to:type_name -> forestall.v1.Version
-	75,  // 194: forestall.v1.Revisions.earlier:type_name -> forestall.v1.Revision
-	7,   // 195: forestall.v1.Revision.spec:type_name -> forestall.v1.GroupSpec
-	138, // 196: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
-	138, // 197: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
-	45,  // 198: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
-	139, // 199: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
-	139, // 200: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
-	138, // 201: forestall.v1.StepRecord.paused:type_name -> google.protobuf.Duration
-	138, // 202: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
-	139, // 203: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
-	139, // 204: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
-	81,  // 205: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
-	140, // 206: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
-	79,  // 207: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
-	138, // 208: forestall.v1.Decision.horizon:type_name -> google.protobuf.Duration
-	139, // 209: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
-	139, // 210: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
-	139, // 211: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
-	139, // 212: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
-	139, // 213: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
-	85,  // 214: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
-	86,  // 215: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
-	86,  // 216: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
-	139, // 217: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
-	79,  // 218: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
-	138, // 219: forestall.v1.Alarm.horizon:type_name -> google.protobuf.Duration
-	139, // 220: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
-	139, // 221: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
-	30,  // 222: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
-	90,  // 223: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
-	139, // 224: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
-	94,  // 225: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
-	92,  // 226: forestall.v1.RouterStatus.reads:type_name -> forestall.v1.ReadStatus
-	95,  // 227: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
-	138, // 228: forestall.v1.EndpointStatus.longest_wait:type_name -> google.protobuf.Duration
-	138, // 229: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
-	97,  // 230: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
-	139, // 231: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
-	140, // 232: forestall.v1.Event.object:type_name -> google.protobuf.Struct
-	138, // 233: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
-	139, // 234: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	139, // 235: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	103, // 236: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
-	111, // 237: forestall.v1.JoinToken.scope:type_name -> forestall.v1.AccessScope
-	139, // 238: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
-	139, // 239: forestall.v1.Protection.checked_at:type_name -> google.protobuf.Timestamp
-	105, // 240: forestall.v1.Protection.environment:type_name -> forestall.v1.ProtectionLevel
-	139, // 241: forestall.v1.ProtectionLevel.checked_at:type_name -> google.protobuf.Timestamp
-	138, // 242: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
-	139, // 243: forestall.v1.BackupState.last_backup:type_name -> google.protobuf.Timestamp
-	139, // 244: forestall.v1.BackupState.due:type_name -> google.protobuf.Timestamp
-	139, // 245: forestall.v1.BackupState.last_archived:type_name -> google.protobuf.Timestamp
-	139, // 246: forestall.v1.BackupState.failing_since:type_name -> google.protobuf.Timestamp
-	109, // 247: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
-	112, // 248: forestall.v1.AccessScope.roles:type_name -> forestall.v1.RoleBinding
-	114, // 249: forestall.v1.LibvirtSpec.adopt:type_name -> forestall.v1.LibvirtAdopt
-	137, // 250: forestall.v1.LibvirtSpec.sizes:type_name -> forestall.v1.LibvirtSpec.SizesEntry
-	138, // 251: forestall.v1.LibvirtSpec.stop_grace:type_name -> google.protobuf.Duration
-	116, // 252: forestall.v1.LibvirtSpec.migration:type_name -> forestall.v1.MigrationSpec
-	138, // 253: forestall.v1.LibvirtSpec.reset_after:type_name -> google.protobuf.Duration
-	138, // 254: forestall.v1.MigrationSpec.timeout:type_name -> google.protobuf.Duration
-	138, // 255: forestall.v1.MigrationSpec.max_downtime:type_name -> google.protobuf.Duration
-	138, // 256: forestall.v1.RemedySpec.timeout:type_name -> google.protobuf.Duration
-	139, // 257: forestall.v1.RemedyAttempt.at:type_name -> google.protobuf.Timestamp
-	121, // 258: forestall.v1.RestoreSpec.from:type_name -> forestall.v1.PgBackRestSpec
-	123, // 259: forestall.v1.RestoreSpec.target:type_name -> forestall.v1.RestoreTarget
-	70,  // 260: forestall.v1.StandbyPositions.required:type_name -> forestall.v1.Position
-	70,  // 261: forestall.v1.StandbyPositions.replayed:type_name -> forestall.v1.Position
-	70,  // 262: forestall.v1.StandbyPositions.primary:type_name -> forestall.v1.Position
-	70,  // 263: forestall.v1.DataState.FlushedEntry.value:type_name -> forestall.v1.Position
-	115, // 264: forestall.v1.LibvirtSpec.SizesEntry.value:type_name -> forestall.v1.VMSize
-	265, // [265:265] is the sub-list for method output_type
-	265, // [265:265] is the sub-list for method input_type
-	265, // [265:265] is the sub-list for extension type_name
-	265, // [265:265] is the sub-list for extension extendee
-	0,   // [0:265] is the sub-list for field type_name
+	140, // 166: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
+	69,  // 167: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
+	68,  // 168: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
+	109, // 169: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
+	118, // 170: forestall.v1.Observed.vm:type_name -> forestall.v1.VMInfo
+	125, // 171: forestall.v1.Observed.granted:type_name -> forestall.v1.StandbyPositions
+	108, // 172: forestall.v1.Observed.backup:type_name -> forestall.v1.BackupState
+	67,  // 173: forestall.v1.Observed.checksums:type_name -> forestall.v1.ChecksumState
+	140, // 174: forestall.v1.ChecksumState.reset_at:type_name -> google.protobuf.Timestamp
+	140, // 175: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
+	71,  // 176: forestall.v1.DataState.received:type_name -> forestall.v1.Position
+	71,  // 177: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
+	139, // 178: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
+	70,  // 179: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
+	136, // 180: forestall.v1.DataState.flushed:type_name -> forestall.v1.DataState.FlushedEntry
+	140, // 181: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
+	79,  // 182: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
+	90,  // 183: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
+	140, // 184: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
+	140, // 185: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
+	80,  // 186: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
+	137, // 187: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
+	71,  // 188: forestall.v1.Operation.final:type_name -> forestall.v1.Position
+	77,  // 189: forestall.v1.Operation.manual:type_name -> forestall.v1.ManualFailover
+	78,  // 190: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
+	139, // 191: forestall.v1.Operation.horizon:type_name -> google.protobuf.Duration
+	124, // 192: forestall.v1.Operation.target:type_name -> forestall.v1.RestoreTarget
+	73,  // 193: forestall.v1.Operation.progress:type_name -> forestall.v1.RolloutProgress
+	74,  // 194: forestall.v1.RolloutProgress.from:type_name -> forestall.v1.Version
+	74,  // 195: forestall.v1.RolloutProgress.to:type_name -> forestall.v1.Version
+	76,  // 196: forestall.v1.Revisions.earlier:type_name -> forestall.v1.Revision
+	7,   // 197: forestall.v1.Revision.spec:type_name -> forestall.v1.GroupSpec
+	139, // 198: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
+	139, // 199: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
+	45,  // 200: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
+	140, // 201: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
+	140, // 202: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
+	139, // 203: forestall.v1.StepRecord.paused:type_name -> google.protobuf.Duration
+	139, // 204: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
+	140, // 205: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
+	140, // 206: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
+	82,  // 207: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
+	141, // 208: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
+	80,  // 209: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
+	139, // 210: forestall.v1.Decision.horizon:type_name -> google.protobuf.Duration
+	140, // 211: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
+	140, // 212: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
+	140, // 213: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
+	140, // 214: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
+	140, // 215: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
+	86,  // 216: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
+	87,  // 217: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
+	87,  // 218: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
+	140, // 219: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
+	80,  // 220: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
+	139, // 221: forestall.v1.Alarm.horizon:type_name -> google.protobuf.Duration
+	140, // 222: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
+	140, // 223: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
+	30,  // 224: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
+	91,  // 225: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
+	140, // 226: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
+	95,  // 227: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
+	93,  // 228: forestall.v1.RouterStatus.reads:type_name -> forestall.v1.ReadStatus
+	96,  // 229: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
+	139, // 230: forestall.v1.EndpointStatus.longest_wait:type_name -> google.protobuf.Duration
+	139, // 231: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
+	98,  // 232: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
+	140, // 233: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
+	141, // 234: forestall.v1.Event.object:type_name -> google.protobuf.Struct
+	139, // 235: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
+	140, // 236: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	140, // 237: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	104, // 238: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
+	112, // 239: forestall.v1.JoinToken.scope:type_name -> forestall.v1.AccessScope
+	140, // 240: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
+	140, // 241: forestall.v1.Protection.checked_at:type_name -> google.protobuf.Timestamp
+	106, // 242: forestall.v1.Protection.environment:type_name -> forestall.v1.ProtectionLevel
+	140, // 243: forestall.v1.ProtectionLevel.checked_at:type_name -> google.protobuf.Timestamp
+	139, // 244: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
+	140, // 245: forestall.v1.BackupState.last_backup:type_name -> google.protobuf.Timestamp
+	140, // 246: forestall.v1.BackupState.due:type_name -> google.protobuf.Timestamp
+	140, // 247: forestall.v1.BackupState.last_archived:type_name -> google.protobuf.Timestamp
+	140, // 248: forestall.v1.BackupState.failing_since:type_name -> google.protobuf.Timestamp
+	110, // 249: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
+	113, // 250: forestall.v1.AccessScope.roles:type_name -> forestall.v1.RoleBinding
+	115, // 251: forestall.v1.LibvirtSpec.adopt:type_name -> forestall.v1.LibvirtAdopt
+	138, // 252: forestall.v1.LibvirtSpec.sizes:type_name -> forestall.v1.LibvirtSpec.SizesEntry
+	139, // 253: forestall.v1.LibvirtSpec.stop_grace:type_name -> google.protobuf.Duration
+	117, // 254: forestall.v1.LibvirtSpec.migration:type_name -> forestall.v1.MigrationSpec
+	139, // 255: forestall.v1.LibvirtSpec.reset_after:type_name -> google.protobuf.Duration
+	139, // 256: forestall.v1.MigrationSpec.timeout:type_name -> google.protobuf.Duration
+	139, // 257: forestall.v1.MigrationSpec.max_downtime:type_name -> google.protobuf.Duration
+	139, // 258: forestall.v1.RemedySpec.timeout:type_name -> google.protobuf.Duration
+	140, // 259: forestall.v1.RemedyAttempt.at:type_name -> google.protobuf.Timestamp
+	122, // 260: forestall.v1.RestoreSpec.from:type_name -> forestall.v1.PgBackRestSpec
+	124, // 261: forestall.v1.RestoreSpec.target:type_name -> forestall.v1.RestoreTarget
+	71,  // 262: forestall.v1.StandbyPositions.required:type_name -> forestall.v1.Position
+	71,  // 263: forestall.v1.StandbyPositions.replayed:type_name -> forestall.v1.Position
+	71,  // 264: forestall.v1.StandbyPositions.primary:type_name -> forestall.v1.Position
+	71,  // 265: forestall.v1.DataState.FlushedEntry.value:type_name -> forestall.v1.Position
+	116, // 266: forestall.v1.LibvirtSpec.SizesEntry.value:type_name -> forestall.v1.VMSize
+	267, // [267:267] is the sub-list for method output_type
+	267, // [267:267] is the sub-list for method input_type
+	267, // [267:267] is the sub-list for extension type_name
+	267, // [267:267] is the sub-list for extension extendee
+	0,   // [0:267] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_types_proto_init() }
@@ -14144,14 +14212,14 @@ func file_forestall_v1_types_proto_init() {
 	}
 	file_forestall_v1_types_proto_msgTypes[5].OneofWrappers = []any{}
 	file_forestall_v1_types_proto_msgTypes[6].OneofWrappers = []any{}
-	file_forestall_v1_types_proto_msgTypes[101].OneofWrappers = []any{}
+	file_forestall_v1_types_proto_msgTypes[102].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forestall_v1_types_proto_rawDesc), len(file_forestall_v1_types_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   138,
+			NumMessages:   139,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

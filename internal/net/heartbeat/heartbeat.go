@@ -66,10 +66,10 @@ func sameVerdict(a, b *forestall.Evidence) bool {
 // sameStatus compares two observations, except for their time, their CPU use and the description
 // of a passed readiness check, which includes its latency.
 func sameStatus(a, b forestall.Observed) bool {
-	if !samePointee(a.Data, b.Data) || !samePointee(a.Config, b.Config) || !samePointee(a.Glass, b.Glass) {
+	if !samePointee(a.Data, b.Data) || !samePointee(a.Config, b.Config) || !samePointee(a.Glass, b.Glass) || !samePointee(a.Checksums, b.Checksums) {
 		return false
 	}
-	a.At, a.CPU, a.Data, a.Config, a.Glass = b.At, b.CPU, b.Data, b.Config, b.Glass
+	a.At, a.CPU, a.Data, a.Config, a.Glass, a.Checksums = b.At, b.CPU, b.Data, b.Config, b.Glass, b.Checksums
 	if a.Ready {
 		a.ReadyWhy = b.ReadyWhy
 	}
