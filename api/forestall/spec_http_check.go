@@ -17,7 +17,8 @@ type HTTPCheck struct {
 	// Path is the request path, starting with a slash. Required.
 	Path string `json:"path"`
 	// Status is the expected status code. A file may also give a range or a list, such as
-	// [200-399, 401], which is stored as statuses. Default: any 2xx.
+	// [200-399, 401], which is stored as statuses. Groups that were created by release 0.3.0 or
+	// earlier keep their default of 200. Default: any 2xx.
 	Status int `json:"status,omitempty"`
 	// Body is text that the response body must contain.
 	Body string `json:"body,omitempty"`

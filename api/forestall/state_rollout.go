@@ -77,7 +77,7 @@ func (g Group) SpecFor(r Resource) GroupSpec {
 			spec.Process = old.Spec.Process
 		}
 	}
-	return spec.For(r)
+	return g.WithKeptDefaults(spec.For(r))
 }
 
 // RollsOutChanges reports whether restarts and changes of the process configuration replace the group's

@@ -17,7 +17,8 @@ const (
 // Timing is the replicated state that follows from a group's tolerance (docs/adr/0327). The zero
 // value is that of a group from before cluster feature version 7.
 type Timing struct {
-	// LongDefaults is true if a spec without a grace gets GroupSpec.DefaultGrace instead of 3s.
+	// LongDefaults is true if a spec without a grace gets GroupSpec.DefaultGrace instead of 3s. It also
+	// selects the other defaults of feature version 7; see Group.KeepsEarlyDefaults.
 	LongDefaults bool `json:"long_defaults,omitempty"`
 	// DefaultGrace is true if that default is in use.
 	DefaultGrace bool `json:"default_grace,omitempty"`

@@ -21,7 +21,10 @@ func (t *tx) initCluster(c InitCluster) error {
 		if c.Rules >= ReasonCodes && !t.Has(ReasonCodes) {
 			t.storeCodes()
 		}
-		t.cluster.Rules = c.Rules
+		restore := c.Rules >= keptRelaying && !t.Has(keptRelaying)
+		if t.cluster.Rules = c.Rules; restore {
+			t.restoreRelaying()
+		}
 		t.emit(EventClusterChanged, info, forestall.Event{}, nil, "cluster %s is now at feature version %d; servers that do not support it will stop", c.ID, c.Rules)
 	}
 	return nil

@@ -97,7 +97,7 @@ func (s State) ListenOf(spec forestall.GroupSpec) forestall.ListenSpec {
 	}
 	l := *spec.WithDefaults().Listen
 	l.BackendTLS = spec.BackendTLS()
-	if s.Has(RequestRouting) && spec.ImpliesGRPC() {
+	if s.Has(RequestRouting) && spec.ImpliesGRPC() && !s.keepsRelaying(spec.ID) {
 		l.Protocol = forestall.ProtocolDetect
 	}
 	return l

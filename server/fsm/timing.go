@@ -74,7 +74,8 @@ func (t *tx) reportedTiming(spec forestall.GroupSpec) forestall.Timing {
 		return forestall.Timing{}
 	}
 	isDefault := spec.Tolerance() == spec.DefaultGrace()
-	return forestall.Timing{LongDefaults: isDefault, DefaultGrace: isDefault, Lease: leaseOf(spec)}
+	isNew := isDefault || t.Has(keptRelaying) && needsNewDefaults(spec)
+	return forestall.Timing{LongDefaults: isNew, DefaultGrace: isDefault, Lease: leaseOf(spec)}
 }
 
 // setLease changes the length of the leases of g.

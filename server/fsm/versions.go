@@ -20,7 +20,7 @@ const (
 	Newest = PositiveProof
 	// Previous is that of the previous release. Upgrades cannot skip a release, so the leader raises a
 	// lower version to it at once, unless that would change the meaning of a stored spec.
-	Previous FeatureVersion = 6
+	Previous FeatureVersion = 7
 )
 
 // What each feature version enables.
@@ -161,6 +161,8 @@ const (
 	// defaults (docs/adr/0327).
 	Tolerances FeatureVersion = 7
 
+	// keptRelaying exempts the groups that were created before RequestRouting from it.
+	keptRelaying FeatureVersion = 8
 	// PositiveProof stores the evidence that promotions, deletions and new copies need.
 	PositiveProof FeatureVersion = 8
 )

@@ -59,8 +59,11 @@ func (in *Input) requestEvacuation(t *testing.T, e *fsm.Evacuation) {
 	in.commit(t, "ann", fsm.PutFederation{Federation: f})
 }
 
+// The feature versions without and with stored evacuations.
+const oldVersion, newVersion = fsm.EvacuationMoves - 1, fsm.EvacuationMoves
+
 func TestEvacuationIsRolledBackBeforeDuringAndAfterAnUpgrade(t *testing.T) {
-	for _, c := range []struct{ started, cancelled fsm.FeatureVersion }{{fsm.Previous, fsm.Previous}, {fsm.Previous, fsm.Newest}, {fsm.Newest, fsm.Newest}} {
+	for _, c := range []struct{ started, cancelled fsm.FeatureVersion }{{oldVersion, oldVersion}, {oldVersion, newVersion}, {newVersion, newVersion}} {
 		in := fleet(t, c.started)
 		in.requestEvacuation(t, &fsm.Evacuation{By: "ann", Reason: "flood", Since: in.Now})
 		op := in.advance(t)
@@ -68,7 +71,7 @@ func TestEvacuationIsRolledBackBeforeDuringAndAfterAnUpgrade(t *testing.T) {
 			t.Fatalf("%+v: the evacuation started %+v", c, op)
 		}
 		in.commit(t, fsm.ActorLeader, fsm.InitCluster{ID: "c1", LeaseTTL: 4 * time.Second, Rules: c.cancelled})
-		if again := in.advance(t); again.ID != op.ID || again.State != forestall.Running || len(in.State.Moves()) != int(c.cancelled-fsm.Previous) {
+		if again := in.advance(t); again.ID != op.ID || again.State != forestall.Running || len(in.State.Moves()) != int(c.cancelled-oldVersion) {
 			t.Errorf("%+v: the evacuation continued with %+v and the moves %+v", c, again, in.State.Moves())
 		}
 		in.requestEvacuation(t, nil)
@@ -79,7 +82,7 @@ func TestEvacuationIsRolledBackBeforeDuringAndAfterAnUpgrade(t *testing.T) {
 }
 
 func TestOperatorsReasonCannotImitateAnEvacuation(t *testing.T) {
-	for _, version := range []fsm.FeatureVersion{fsm.Previous, fsm.Newest} {
+	for _, version := range []fsm.FeatureVersion{oldVersion, newVersion} {
 		manual := statetest.AddingStandby()
 		manual.Operation.RequestedBy, manual.Operation.Reason = "ann", "evacuation of east (ticket 123)"
 		in := fleet(t, version, manual)
@@ -92,7 +95,7 @@ func TestOperatorsReasonCannotImitateAnEvacuation(t *testing.T) {
 
 func TestResourceIsDrainedBeforeItsDrainCanBeStored(t *testing.T) {
 	for name, want := range map[string]forestall.OperationKind{"shop-1": forestall.PreProvision, "": ""} {
-		in := fleet(t, fsm.Previous)
+		in := fleet(t, oldVersion)
 		if name != "" {
 			in.commit(t, "ann", fsm.SetHold{Hold: forestall.Hold{Mode: forestall.Maintenance, Scope: forestall.ScopeResource, Name: name, Actor: "ann", Reason: "test"}})
 		}

@@ -255,6 +255,7 @@ func (c *Totals) GroupSnapshot(g forestall.Group, more ...forestall.EnvironmentI
 		in.Status.RollsOut = !assumed && c.State.Has(fsm.GroupRollouts) && g.Spec.RollsOutChanges()
 		in.Status.Adjusts = in.Status.RollsOut && c.State.Has(fsm.DeclaredInstances)
 	}
+	in.Status.EarlyDefaults = g.KeepsEarlyDefaults()
 	in.Status.FreshStart, in.Status.Worker = fsm.FreshStart(g.Spec), g.Spec.IsWorker()
 	in.Status.PrimaryOutdated = facts.RecordOf(c.State, g).PrimaryOutdated
 	if g.Recovery != nil {

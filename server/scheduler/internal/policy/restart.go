@@ -38,11 +38,25 @@ func restart(k *situation.Group) situation.Proposal {
 		p.Final = true
 		p.Why += fmt.Sprintf("; restart %d of %d, on its own data", k.Source.Restarts+1, k.Policy.OnFailure.Restarts)
 	case HasBestCopy(k):
+		p.Class = lastResortClass(k)
 		p.Why += "; no standby is confirmed to have its acknowledged writes, so it restarts on its own data"
 	default:
+		p.Class = lastResortClass(k)
 		p.Why += "; nothing can replace it now"
 	}
 	return p
+}
+
+// lastResortClass returns the class of a restart that the policy does not prefer, or "" for that of the
+// rule. Alert rules and scripts match classes, so a group keeps those that it was created with.
+func lastResortClass(k *situation.Group) string {
+	switch {
+	case !k.In.Status.EarlyDefaults:
+		return ""
+	case k.Can.HoldsData || HasBestCopy(k):
+		return "failed-irreplaceable"
+	}
+	return "failed-again"
 }
 
 // restartable reports whether the source's agent can restart it without erasing a standby's data.

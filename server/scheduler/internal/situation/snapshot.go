@@ -165,8 +165,9 @@ type Status struct {
 
 	Epoch         uint64               `json:"epoch"`
 	Operation     *RunningOperation    `json:"operation,omitempty"`
-	FreshStart    bool                 `json:"fresh_start,omitempty"` // see fsm.FreshStart
-	Routed        bool                 `json:"routed"`                // the group has had an active instance
+	FreshStart    bool                 `json:"fresh_start,omitempty"`    // see fsm.FreshStart
+	EarlyDefaults bool                 `json:"early_defaults,omitempty"` // see forestall.Group.KeepsEarlyDefaults
+	Routed        bool                 `json:"routed"`                   // the group has had an active instance
 	MovedAt       time.Time            `json:"moved_at,omitzero"`
 	CoolDownUntil time.Time            `json:"cool_down_until,omitzero"`
 	DrilledAt     time.Time            `json:"drilled_at,omitzero"`
