@@ -277,29 +277,6 @@ func (r run) leaseExpiry(res forestall.Resource) (over fsm.LeaseOver, missing st
 	return fsm.LeaseOver{Epoch: r.g.Epoch, Idle: r.v.LeaseIdle, Withheld: by}, ""
 }
 
-// Fenceable returns the commands that record whether lease expiry stops the primary of
-// group g, based on its agent's latest report.
-func Fenceable(s fsm.State, g forestall.GroupID, seen map[forestall.ResourceID]Observation, now time.Time) []fsm.Command {
-	var c []fsm.Command
-	for _, res := range s.ResourcesOf(g) {
-		at := seen[res.ID]
-		// The report of a stopped standby counts too, because a standby obtains its lease before
-		// it starts.
-		known := at.Running == "yes" || at.Running == "no" && res.Role != forestall.RoleWriter
-		if !s.HoldsLease(res) || now.Sub(at.At) > freshFor || !known {
-			continue
-		}
-		by := facts.StoppedByGuardian(res.Node)
-		if at.Unfenceable != "" {
-			by = ""
-		}
-		if by != res.Fenceable {
-			c = append(c, fsm.SetFenceable{Resource: res.ID, Fenceable: by})
-		}
-	}
-	return c
-}
-
 // grantToSuccessor grants the next epoch to the best standby. quarantine is the transition
 // that records the former writer's fencing, or nil if none is needed.
 func (r run) grantToSuccessor(quarantine *fsm.Transition, p fsm.Proof, message string) Step {
