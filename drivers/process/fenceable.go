@@ -30,7 +30,7 @@ func (d *Driver) checkFenceable(ref drivers.Ref, r record) error {
 
 // instance describes the resource for the check that its server is among its processes.
 func (d *Driver) instance(ref drivers.Ref, r record) contain.Instance {
-	return contain.Instance{Ref: ref, Port: r.Port, Commands: [][]string{ref.Spec.Process.Command}, Members: func() ([]procset.Proc, error) {
+	return contain.Instance{Ref: ref, Port: r.Port, Members: func() ([]procset.Proc, error) {
 		_, all, err := d.listProcesses(ref)
 		return all, err
 	}}

@@ -153,6 +153,9 @@ func (d *Driver) launch(ctx context.Context, ref drivers.Ref, r record, cg strin
 	if err := cmd.Process.Release(); err != nil {
 		return err
 	}
+	if launcher, found := procset.Look(pid); found {
+		d.servers.Starting(ctx, d.instance(ref, r), launcher)
+	}
 	defer context.AfterFunc(ctx, func() { errReader.SetReadDeadline(time.Unix(1, 0)) })()
 	failure, err := io.ReadAll(io.LimitReader(errReader, 4<<10))
 	switch {

@@ -34,8 +34,10 @@ func monitor(t *testing.T, d *Driver, ref drivers.Ref) forestall.Observed {
 	return o
 }
 
-func TestServerStartedByDaemonIsUnfenceableUntilItExits(t *testing.T) {
-	d, ref := singleWriter(t, "delegated", `echo "$1" >request.new; mv request.new request; exec sleep 600`)
+// delegatedServer activates an instance whose server is started by the test, as by a daemon.
+func delegatedServer(t *testing.T, policy forestall.WriterPolicy) (_ *Driver, _ drivers.Ref, stopServer func()) {
+	d, ref := singleWriter(t, "delegated-"+string(policy), `echo "$1" >request.new; mv request.new request; exec sleep 600`)
+	ref.Spec.WriterPolicy = policy
 	activated := make(chan error, 1)
 	go func() { _, err := d.Activate(t.Context(), ref); activated <- err }()
 	data := filepath.Join(ref.Dir, "data")
@@ -45,9 +47,30 @@ func TestServerStartedByDaemonIsUnfenceableUntilItExits(t *testing.T) {
 	if err := errors.Join(server.Start(), <-activated); err != nil {
 		t.Fatal(err)
 	}
-	stopServer := func() { _, _ = server.Process.Kill(), server.Wait() }
+	stopServer = func() { _, _ = server.Process.Kill(), server.Wait() }
 	t.Cleanup(stopServer)
+	return d, ref, stopServer
+}
 
+func TestMultiWriterIsNotRemovedUntilAnOperatorConfirmsItsStop(t *testing.T) {
+	t.Parallel()
+	d, ref, _ := delegatedServer(t, forestall.Multi)
+	_, err := d.Deprovision(t.Context(), ref)
+	if err == nil {
+		t.Fatal("it was removed while its server runs")
+	}
+	_, file, _ := strings.Cut(err.Error(), "delete ")
+	if err := os.Remove(file); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := d.Deprovision(t.Context(), ref); err != nil || !got.Empty {
+		t.Errorf("after the confirmation: %+v, %v", got, err)
+	}
+}
+
+func TestServerStartedByDaemonIsUnfenceableUntilItExits(t *testing.T) {
+	t.Parallel()
+	d, ref, stopServer := delegatedServer(t, forestall.Single)
 	// The guardian acts before any status check, and then the agent restarts.
 	if err := Stop(t.Context(), ref.Dir, ref.Resource, d.cfg.Cgroup); err != nil {
 		t.Fatal(err)
@@ -71,31 +94,6 @@ func TestServerStartedByDaemonIsUnfenceableUntilItExits(t *testing.T) {
 	stopServer()
 	if got, err := d.Fence(t.Context(), ref); err != nil || !got.Empty || monitor(t, d, ref).Running != "no" {
 		t.Errorf("after the server's exit: %+v, %v", got, err)
-	}
-}
-
-func TestWorkerStartedByDaemonNeedsAnOperatorsConfirmation(t *testing.T) {
-	client := filepath.Join(t.TempDir(), "supervisorctl")
-	if err := os.WriteFile(client, []byte("#!/bin/sh\n"), 0o700); err != nil {
-		t.Fatal(err)
-	}
-	d, ref := singleWriter(t, "worker", client+" start mailer; exec sleep 600")
-	ref.Spec.Process.Command, ref.Spec.Process.Ready, ref.Spec.Process.Drain = ref.Spec.Process.Command[:3], nil, nil
-	ref.Spec.Kind, ref.Spec.Probes = forestall.Service, []forestall.ProbeSpec{{Name: "heartbeat", Type: "exec", Command: []string{"true"}}}
-	if _, err := d.Activate(t.Context(), ref); err != nil {
-		t.Fatal(err)
-	}
-	conformance.Until(t, "the worker is unfenceable", func() bool { return strings.Contains(monitor(t, d, ref).Data.Unfenceable, "supervisorctl start") })
-	_, err := d.Fence(t.Context(), ref)
-	if err == nil {
-		t.Fatal("the fence was confirmed")
-	}
-	_, file, _ := strings.Cut(err.Error(), "delete ")
-	if err := os.Remove(file); err != nil {
-		t.Fatal(err)
-	}
-	if got, err := d.Fence(t.Context(), ref); err != nil || !got.Empty {
-		t.Errorf("after the confirmation: %+v, %v", got, err)
 	}
 }
 

@@ -89,11 +89,26 @@ func (r record) checkGateable(u unit) error {
 // instance describes the unit for the check that its server is among its processes.
 func (d *Driver) instance(ref drivers.Ref, r record) contain.Instance {
 	return contain.Instance{
-		Ref: ref, Port: r.Port, Commands: d.lastStatus(ref.Resource).commands("ExecStart"),
+		Ref: ref, Port: r.Port,
 		Members: func() ([]procset.Proc, error) {
-			return processesOf(cmp.Or(d.lastStatus(ref.Resource).text("ControlGroup"), r.Cgroup))
+			u := d.lastStatus(ref.Resource)
+			return processesOf(cmp.Or(u.text("ControlGroup"), r.Cgroup, u.expectedCgroup()))
 		},
 	}
+}
+
+// expectedCgroup returns the cgroup that the unit gets when it starts, or "" if its slice is unknown.
+func (u unit) expectedCgroup() (path string) {
+	slice := u.text("Slice")
+	if slice == "" {
+		return ""
+	}
+	for i, c := range slice {
+		if c == '-' { // a-b.slice is in a.slice
+			path += "/" + slice[:i] + ".slice"
+		}
+	}
+	return path + "/" + slice + "/" + u.text("Id")
 }
 
 // checkContained returns an error if the server runs outside its unit, as a Docker

@@ -15,6 +15,7 @@ import (
 )
 
 func TestUnitWhoseServerRunsElsewhereIsUnfenceable(t *testing.T) {
+	t.Parallel()
 	need.Program(t, "/usr/sbin/nft")
 	if delegated(t) {
 		return
@@ -44,7 +45,38 @@ func TestUnitWhoseServerRunsElsewhereIsUnfenceable(t *testing.T) {
 	}
 }
 
+func TestWorkerStaysUnfenceableWhenItsDaemonRestartsTheWork(t *testing.T) {
+	t.Parallel()
+	if delegated(t) {
+		return
+	}
+	start := "cp /usr/bin/systemd-run /usr/bin/launch; exec launch --wait --unit=real -p Restart=always sleep 600"
+	d, ref := newDriver(t), install(t, "worker", forestall.Single, "ExecStart=\nExecStart="+script(t, start))
+	ref.Spec.Probes, ref.Spec.Systemd.Units[0].Port, ref.Spec.Systemd.Units[1].Port = nil, 0, 0
+	ref.MayWrite, ref.How = func(context.Context) error { return nil }, forestall.FenceImmediate
+	_, err := d.Activate(t.Context(), ref)
+	check(t, err)
+	untilNamed := func() {
+		conformance.Until(t, "the report names the process", func() bool {
+			pid, _ := exec.CommandContext(t.Context(), "systemctl", "show", "--value", "-p", "MainPID", "real").Output()
+			o, err := d.Monitor(t.Context(), ref)
+			return err == nil && strings.Contains(o.Data.Unfenceable, "sleep with PID "+strings.TrimSpace(string(pid)))
+		})
+	}
+	untilNamed()
+	systemctl(t, "restart", "real")
+	d = newDriver(t)
+	untilNamed()
+	if _, err := d.Fence(t.Context(), ref); err == nil {
+		t.Error("the fence was confirmed")
+	}
+	systemctl(t, "stop", "real")
+	_, err = d.Fence(t.Context(), ref)
+	check(t, err)
+}
+
 func TestUnitBehindAddressTranslationIsFenceable(t *testing.T) {
+	t.Parallel()
 	need.Program(t, "/usr/sbin/nft")
 	if delegated(t) {
 		return

@@ -196,6 +196,9 @@ func (d *Driver) start(ctx context.Context, ref drivers.Ref, r *record, u unit) 
 		if err := d.systemd.startSockets(ctx, *r); err != nil {
 			return err
 		}
+		if u.stopped() {
+			d.servers.Starting(ctx, d.instance(ref, *r))
+		}
 		if err := d.systemd.start(ctx, u); err != nil {
 			return fmt.Errorf("start %s: %w", r.Unit, err)
 		}

@@ -11,29 +11,15 @@ import (
 
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/localcluster"
-	"github.com/forestall/forestall/internal/testkit/need"
 	"github.com/forestall/forestall/internal/testkit/testdir"
 	"github.com/forestall/forestall/test/lab/network"
 	"github.com/forestall/forestall/test/lab/systemd"
 )
 
-// podmanSetup installs an image whose server returns the host's name, and starts Podman's daemon.
-const podmanSetup = `mkdir -p /dev/shm /etc/containers /image/bin /image/www /sys/fs/cgroup/workloads
-mount -t tmpfs tmpfs /dev/shm
-echo '{"default": [{"type": "insecureAcceptAnything"}]}' >/etc/containers/policy.json
-printf '[storage]\ndriver="vfs"\nrunroot="/run/containers/storage"\ngraphroot="/var/lib/containers/storage"\n' >/etc/containers/storage.conf
-printf '[containers]\npids_limit=0\ndefault_ulimits=["nofile=1024:1024","nproc=1024:1024"]\n[engine]\nruntime="runc"\n' >/etc/containers/containers.conf
-cp --parents /bin/busybox $(ldd /bin/busybox 2>/dev/null | grep -o '/[^ ]*') /image
-echo -n $1 >/image/www/index.html
-tar -C /image -c . | podman import - web
-systemd-run --unit=daemon podman system service --time=0 unix:///run/daemon.sock
-ip route add default via $2`
-
 // container is the part of a podman run command that follows its options.
 const container = "--rm --pull=never --network=host --stop-timeout=1 web /bin/busybox httpd -f -h /www -p"
 
-func startPodmanSite(t *testing.T) site {
-	need.Program(t, "/usr/bin/podman")
+func startContainerSite(t *testing.T, engine string) site {
 	dir := testdir.New(t, "podman")
 	options := systemd.Options{Share: []string{dir, repository(t, "bin")}}
 	control := network.Namespace(systemd.Start(t, options).PID)
@@ -47,7 +33,8 @@ func startPodmanSite(t *testing.T) site {
 		name, subnet := fmt.Sprint("web", i+1), fmt.Sprintf("10.0.%d.", i+1)
 		agents[name], more[name] = host{network.Namespace(h.PID), subnet + "2"}, "cgroup: /sys/fs/cgroup/workloads\n"
 		check(t, network.Connect(t.Context(), name, control, subnet+"1", network.Namespace(h.PID), subnet+"2"))
-		h.Run("bash", "-ec", podmanSetup, "setup", name, subnet+"1")
+		h.StartDaemons(name, engine)
+		h.Run("sh", "-ec", "mkdir /sys/fs/cgroup/workloads; ln -s docker /usr/bin/launch; ip route add default via "+subnet+"1")
 		h.WriteFile("/etc/systemd/system/web.service", "[Service]\nType=notify\nNotifyAccess=all\nDelegate=yes\nTimeoutStopSec=2\nExecStart=/usr/bin/podman run -d --cgroups=split --sdnotify=conmon "+container+" 80\n", 0o644)
 	}
 	s.operator = startCluster(t, localcluster.Config{Dir: dir, More: more, Agents: map[string]string{"web2": "west"}}, control, "10.0.0.", agents)
@@ -106,7 +93,7 @@ func TestPodmanContainerAmongTheProcessesIsFenced(t *testing.T) {
 		"own cgroup": podmanSpec("/usr/bin/podman run"),
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := startPodmanSite(t)
+			s := startContainerSite(t, "podman")
 			if name == "unit" {
 				s.web1.Run("systemctl", "start", "web")
 			}
@@ -121,8 +108,8 @@ func TestPodmanContainerAmongTheProcessesIsFenced(t *testing.T) {
 }
 
 func TestPodmanContainerOfADaemonGetsNoSecondWriter(t *testing.T) {
-	s := startPodmanSite(t)
-	s.run(s.applying(podmanSpec("/usr/bin/podman --url unix:///run/daemon.sock run"))...)
+	s := startContainerSite(t, "podman")
+	s.run(s.applying(podmanSpec("/usr/bin/podman --url unix:///run/lab-podman.sock run"))...)
 	const reason = "runs outside the processes that Forestall stops"
 	s.untilProtection("unprotected", reason)
 	node, former, next, standby := s.primary()
@@ -155,4 +142,34 @@ func TestPodmanContainerOfADaemonGetsNoSecondWriter(t *testing.T) {
 	former.Run("podman", "kill", "--all")
 	s.until("the group is served again", func() bool { got, err := s.get(); return err == nil && (got == node || got == next) })
 	s.until("one container runs", func() bool { return servers(former)+servers(standby) == 1 })
+}
+
+func TestContainerOfADaemonIsNotTakenForStopped(t *testing.T) {
+	for engine, client := range map[string]string{"podman": "/usr/bin/podman", "docker": dockerClient} {
+		spec := strings.Replace(podmanSpec(client+" run"), "os_user: root", `os_user: root, env: {CONTAINER_HOST: "unix:///run/lab-podman.sock"}`, 1)
+		t.Run(engine+" worker on a host that is cut off", func(t *testing.T) {
+			s := startContainerSite(t, engine)
+			s.run(s.applying(strings.NewReplacer(routed, "", `"${port}"], port: 80`, `"80"]`).Replace(spec))...)
+			_, former, _, standby := s.primary()
+			s.until("the container runs", func() bool { return servers(former) == 1 })
+			time.Sleep(5 * time.Second) // for the agent's report
+			if p := s.state().GetGroup().GetProtection(); p.GetState() != "unprotected" || !strings.Contains(p.GetReason(), "was started for it") {
+				t.Errorf("protection: %v", p)
+			}
+			former.Run("ip", "route", "delete", "default")
+			for end := time.Now().Add(40 * time.Second); time.Now().Before(end); time.Sleep(time.Second) {
+				if n := servers(former) + servers(standby); n != 1 {
+					t.Fatalf("%d containers run", n)
+				}
+			}
+		})
+		t.Run(engine+" multi-writer that outlasts stop_grace", func(t *testing.T) {
+			s := startContainerSite(t, engine)
+			s.run(s.applying(spec + "writer_policy: multi\n")...)
+			s.untilServedBy("web1")
+			s.rejects("is not known to have exited", "group", "delete", "web", "--stop", "--yes", "--timeout", "25s")
+			s.web1.Run("sh", "-ec", client+" kill $("+client+" ps -q)")
+			s.until("the group is deleted", func() bool { return !strings.Contains(s.run("group", "list"), "web") })
+		})
+	}
 }

@@ -11,9 +11,11 @@ test-existing-short: ## Run test-existing with a fast traffic ramp and no wait f
 test-existing test-existing-short: deps-existing build
 	$(EXISTING) -parallel 4 -run 'Nginx|Router' $(if $(filter %-short,$@),-short)
 
-test-podman: deps-existing build ## Fence single writers in Podman containers, and detect one that a daemon owns (root, 3 minutes)
-	@tools/apt-get.sh podman:podman runc:runc busybox:busybox-static
-	$(EXISTING) -run Podman
+test-podman: deps-existing build ## Fence single writers in Podman containers, and detect work that Docker or another daemon runs (root, 10 minutes)
+	@tools/apt-get.sh podman:podman runc:runc busybox:busybox-static curl:curl
+	@tools/unstarted.sh /usr/sbin/dockerd:docker.io:docker /usr/bin/containerd:containerd:containerd /usr/bin/supervisord:supervisor:supervisor \
+		/usr/sbin/sshd:openssh-server:ssh /usr/bin/redis-server:redis-server:redis-server
+	$(EXISTING) -run 'Podman|Daemon'
 
 demo-network: deps-existing build ## Move traffic off a degrading FRR router; print the loss with and without prediction (root, 5 minutes)
 	$(EXISTING) -run NetworkDemo

@@ -95,4 +95,19 @@ func TestAgentWithoutRootFindsTheServer(t *testing.T) {
 	l, port = listen(t)
 	expect("a server whose files are unreadable", true, port, server(t, "unreadable", l))
 	expect("another user's server", false, rootsPort, idle)
+	expect("another user's server, and a member whose files are unreadable", false, rootsPort, server(t, "unreadable", nil))
+}
+
+func TestFailedInspectionIsNoProof(t *testing.T) {
+	members, failure := []procset.Proc{server(t, "plain", nil)}, error(syscall.EMFILE)
+	ref := drivers.Ref{Dir: t.TempDir(), Spec: forestall.GroupSpec{WriterPolicy: forestall.Single}}
+	var tracker Tracker
+	for range 2 {
+		report := forestall.Observed{Running: "yes", Data: &forestall.DataState{}}
+		tracker.Observe(t.Context(), Instance{Ref: ref, Members: func() ([]procset.Proc, error) { return members, failure }}, &report)
+		if (report.Data.Unfenceable != "") != (failure != nil) {
+			t.Errorf("listing the processes returned %v, and unfenceable is %q", failure, report.Data.Unfenceable)
+		}
+		failure = nil
+	}
 }

@@ -114,11 +114,18 @@ func heldBy(processes []procset.Proc, sockets procset.Sockets) func() bool {
 	return nil
 }
 
-// opaque reports whether p could serve a port without this being visible: its files are unreadable, as
-// after it has changed its user or gained a capability, or it runs its own network stack, as QEMU does.
-func opaque(p procset.Proc) bool {
+// servesUnseen reports whether p serves the port although it is not seen to hold one of the sockets.
+// Either it runs its own network stack, as QEMU does, or its files are unreadable, as after it has gained
+// a capability. In that case the socket must belong to its user, and the agent must be able to stop it.
+func servesUnseen(p procset.Proc, sockets procset.Sockets) (serves bool) {
 	link, _, err := findFile(p, func(target string) bool { return target == "/dev/net/tun" })
-	return link != "" || errors.Is(err, fs.ErrPermission)
+	if errors.Is(err, fs.ErrPermission) && p.Signal(0) == nil {
+		_ = p.EachTCP(func(s procset.TCPSocket) bool { // fails if p has exited
+			serves = serves || sockets[s.Name] && s.User == userOf(p.PID)
+			return s.Listening
+		})
+	}
+	return serves || link != ""
 }
 
 // findFile returns the link in /proc and the target of the first open file of p that matches.

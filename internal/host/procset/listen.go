@@ -23,6 +23,7 @@ type TCPSocket struct {
 	Local     netip.AddrPort
 	Remote    netip.AddrPort
 	Listening bool
+	User      uint64 // ID of the user who created it
 }
 
 // EachTCP visits the IPv4 and then the IPv6 sockets. If visit returns false, it skips the rest of
@@ -44,9 +45,13 @@ func eachTCP(dir string, visit func(TCPSocket) bool) error {
 		}
 		rows := bufio.NewScanner(f)
 		for rows.Scan(); rows.Scan(); { // the first row is a header
-			const local, remote, state, inode, listen = 1, 2, 3, 9, "0A"
+			const local, remote, state, uid, inode, listen = 1, 2, 3, 7, 9, "0A"
 			row := strings.Fields(rows.Text())
-			if len(row) <= inode || !visit(TCPSocket{"socket:[" + row[inode] + "]", parseAddress(row[local]), parseAddress(row[remote]), row[state] == listen}) {
+			if len(row) <= inode {
+				break
+			}
+			user, _ := strconv.ParseUint(row[uid], 10, 32)
+			if !visit(TCPSocket{"socket:[" + row[inode] + "]", parseAddress(row[local]), parseAddress(row[remote]), row[state] == listen, user}) {
 				break
 			}
 		}
