@@ -46,6 +46,10 @@ groups:
         expr: max by (group) (forestall_alert{name="GlassBroken"}) > 0
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.group }} has an unresolved break-glass promotion: forestall explain {{ $labels.group }}"}
+      - alert: ForestallRepairFailing
+        expr: max by (group) (forestall_alert{name="RepairFailing"}) > 0
+        labels: {severity: warning}
+        annotations: {summary: "A standby of {{ $labels.group }} cannot rejoin: forestall group describe {{ $labels.group }}"}
       - alert: ForestallUnitApart
         expr: max by (group) (forestall_alert{name="UnitApart"}) > 0
         labels: {severity: warning}

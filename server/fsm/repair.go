@@ -6,10 +6,14 @@ import "github.com/forestall/forestall/api/forestall"
 // cannot hold it, because a group keeps only its latest operations.
 func (t *tx) recordRepairFailure(o forestall.Operation, c EndOperation) {
 	r, ok := t.Resource(o.Destination)
-	if !ok || c.Cause == "" {
+	switch {
+	case ok && c.Cause != "":
+		r.Repair = forestall.RepairFailure{Cause: c.Cause, Error: c.Error, Remedy: c.Remedy, Failures: r.Repair.Failures + 1, At: t.now}
+	case hasFailedRepair(r) && o.Kind == forestall.PreProvision && c.State == forestall.Succeeded: // a reconnection to an external primary has no transition
+		r.Repair = forestall.RepairFailure{}
+	default:
 		return
 	}
-	r.Repair = forestall.RepairFailure{Cause: c.Cause, Error: c.Error, Remedy: c.Remedy, Failures: r.Repair.Failures + 1, At: t.now}
 	r.Index = t.index
 	t.putResource(r)
 }

@@ -190,7 +190,7 @@ func (r run) prove() Step {
 			return r.abort("the agent on %s stopped reporting", r.dst.Node)
 		}
 		if r.isRejoin() && (r.waited() > proveWithin || r.src.Health == forestall.HealthFailed) {
-			return r.failRejoin("%s was set up to replicate from %s but is not ready: %s", r.dst.ID, r.upstream(), why)
+			return r.failRejoin(forestall.RepairUnknown, "", "%s was set up to replicate from %s but is not ready: %s", r.dst.ID, r.upstream(), why)
 		}
 		return r.awaitReady(why)
 	}

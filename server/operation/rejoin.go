@@ -71,25 +71,32 @@ func (r run) runRejoin() Step {
 	res, done, failure := r.outcome(t)
 	switch {
 	case r.hasFixedMembers() && failure != "":
-		return r.failRejoin("%s", failure)
+		return r.failRejoin(res.Cause, res.Remedy, "%s", failure)
 	case done && failure == "" && (r.hasFixedMembers() || r.spec.IsWorker()):
 		return do(r.advance("prove", "%s", res.Message))
 	case failure != "":
-		return r.failRejoin("could not start replication from %s: %s", r.upstream(), failure)
+		return r.failRejoin(res.Cause, res.Remedy, "could not start replication from %s: %s", r.upstream(), failure)
 	case done && r.rejoinsExternal():
 		return do(r.end())
 	case !done && !r.hasFixedMembers() && !r.rejoinsExternal() && (r.src.Health == forestall.HealthFailed || !r.src.IsActive()):
-		return r.failRejoin("the primary %s failed during the rejoin: %s", r.src.ID, r.src.Reason)
+		return r.failRejoin(forestall.RepairSource, "", "the primary %s failed during the rejoin: %s", r.src.ID, r.src.Reason)
 	case !done && r.copyStalled(t):
-		return r.failRejoin("no progress for %s (last: %q)", provisionWithin, res.Message)
+		return r.failRejoin(forestall.RepairUnknown, "", "no progress for %s (last: %q)", provisionWithin, res.Message)
 	case !done && r.waited() > r.startLimit(provisionWithin)+taskSlack && r.delaysCommits():
-		return r.failRejoin("commits are blocked, and another standby may rejoin sooner")
+		return r.failRejoin(forestall.RepairSlow, "", "commits are blocked, and another standby may rejoin sooner")
+	case !done && r.retryHangs() && r.delaysCommits():
+		return r.failRejoin(r.dst.Repair.Cause, r.dst.Repair.Remedy, "no progress for %s, while commits are blocked and another standby may rejoin sooner", proveWithin)
 	case !done && r.destinationAgentGone():
-		return r.failRejoin("the agent on %s stopped reporting", r.dst.Node)
+		return r.failRejoin(forestall.RepairHost, "", "the agent on %s stopped reporting", r.dst.Node)
 	case !done:
 		return r.inFlight(t, res)
 	}
 	return do(r.advance("prove", "replicating from %s after %s", r.src.ID, res.Took.D().Round(time.Millisecond)))
+}
+
+// retryHangs reports whether a rejoin makes no progress on a host that was at fault before.
+func (r run) retryHangs() bool {
+	return r.dst.Repair.Cause == forestall.RepairHost && min(r.waited(), r.now.Sub(r.v.Progressed)) > proveWithin
 }
 
 // delaysCommits reports whether commits are blocked while another copy waits for its turn to rejoin.
@@ -100,12 +107,44 @@ func (r run) delaysCommits() bool {
 }
 
 // failRejoin ends the operation as failed. The resource keeps its data.
-func (r run) failRejoin(format string, args ...any) Step {
+func (r run) failRejoin(cause forestall.RepairCause, remedy, format string, args ...any) Step {
 	end := fsm.EndOperation{ID: r.op.ID, State: forestall.FailedOperation, Error: fmt.Sprintf(format, args...)}
-	if r.spec.Capabilities().HoldsData && !r.isWriting(r.src) {
+	if !r.spec.Capabilities().HoldsData {
+		return r.endRejoin(end)
+	}
+	if r.defaultRemedy(cause) == "" { // from an older or a newer agent
+		cause = forestall.RepairUnknown
+	}
+	if !r.isWriting(r.src) && !r.rejoinsExternal() {
 		end.Error, end.Code = fsm.PrimaryNotServing+end.Error, r.s.Storable(forestall.ReasonPrimaryNotServing)
+		if cause != forestall.RepairConfiguration && cause != forestall.RepairHost { // a comparison with such a primary proves nothing
+			cause, remedy = forestall.RepairSource, ""
+		}
+	}
+	if r.s.Has(fsm.PositiveProof) {
+		end.Cause, end.Remedy = cause, cmp.Or(remedy, r.defaultRemedy(cause))
 	}
 	return r.endRejoin(end)
+}
+
+// defaultRemedy returns the advice for a cause if the driver gave none, or "" for an invalid cause.
+func (r run) defaultRemedy(cause forestall.RepairCause) string {
+	remove := fmt.Sprintf("forestall group standby remove %s %s", r.op.Group, r.dst.ID)
+	switch cause {
+	case forestall.RepairSource:
+		return fmt.Sprintf("check that %s is serving, and that %s can reach it", r.upstream(), r.dst.Node)
+	case forestall.RepairConfiguration:
+		return "correct the setting or the account that the error names"
+	case forestall.RepairSlow:
+		return fmt.Sprintf("wait, or reduce the load on the disk and the network of %s", r.dst.Node)
+	case forestall.RepairHost:
+		return fmt.Sprintf("repair the host %s, or add a node for another standby", r.dst.Node)
+	case forestall.RepairDiverged:
+		return "it needs a new copy; unless the group's autonomy is auto, run " + remove
+	case forestall.RepairUnknown:
+		return fmt.Sprintf("check the server's log on %s; if its data is damaged, run %s", r.dst.Node, remove)
+	}
+	return ""
 }
 
 // isWriting reports whether res has not failed, and its agent has just seen it as the primary.

@@ -9,10 +9,19 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-func TestFailedRejoinNamesPrimaryThatIsNotServing(t *testing.T) {
-	for _, serving := range []bool{true, false} {
+func TestFailedRejoinStoresCauseUntilStandbyIsReady(t *testing.T) {
+	for _, c := range []struct {
+		serving        bool
+		reported, want forestall.RepairCause
+	}{
+		{true, "", forestall.RepairUnknown},
+		{true, "of a later release", forestall.RepairUnknown},
+		{true, forestall.RepairDiverged, forestall.RepairDiverged},
+		{false, forestall.RepairDiverged, forestall.RepairSource},
+		{false, forestall.RepairConfiguration, forestall.RepairConfiguration},
+	} {
 		w := database(t)
-		w.procs["shop-1"].writes = serving
+		w.procs["shop-1"].writes = c.serving
 		w.step()
 		if err := w.start(forestall.PreProvision, fsm.ActorPlanner, func(op *forestall.Operation) {
 			op.Source, op.Destination, op.Node, op.Environment, op.Tier = "shop-1", "shop-2", "w1", "west", forestall.Hot
@@ -20,10 +29,17 @@ func TestFailedRejoinNamesPrimaryThatIsNotServing(t *testing.T) {
 			t.Fatal(err)
 		}
 		w.advance(w.newest().ID)
-		w.v.Tasks[TaskOf(w.newest())] = forestall.TaskResult{Done: true, Message: "no copy"}
+		w.v.Tasks[TaskOf(w.newest())] = forestall.TaskResult{Done: true, Message: "no copy", Cause: c.reported}
 		w.advance(w.newest().ID)
-		if op := w.newest(); op.State != forestall.FailedOperation || strings.HasPrefix(op.Error, fsm.PrimaryNotServing) == serving {
-			t.Errorf("serving %t: %s: %s", serving, op.State, op.Error)
+		if op := w.newest(); op.State != forestall.FailedOperation || strings.HasPrefix(op.Error, fsm.PrimaryNotServing) == c.serving {
+			t.Errorf("serving %t: %s: %s", c.serving, op.State, op.Error)
+		}
+		if r, _ := w.s.Resource("shop-2"); r.Repair.Cause != c.want || r.Repair.Remedy == "" || r.Repair.Failures != 1 {
+			t.Errorf("%+v: stored %+v", c, r.Repair)
+		}
+		w.must(fsm.Transition{Resource: "shop-2", Trigger: fsm.TriggerReady, ReadyAt: w.now})
+		if r, _ := w.s.Resource("shop-2"); r.Repair != (forestall.RepairFailure{}) {
+			t.Errorf("a ready standby still has %+v", r.Repair)
 		}
 	}
 }

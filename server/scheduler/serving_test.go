@@ -11,18 +11,6 @@ import (
 	"github.com/forestall/forestall/server/scheduler/internal/situation"
 )
 
-func TestRejoinFailureCausedByPrimaryDoesNotUseUpRetries(t *testing.T) {
-	for code, want := range map[forestall.ReasonCode]bool{"": false, forestall.ReasonPrimaryNotServing: true} {
-		in := fixture.RedisPair()
-		for range situation.RejoinTries {
-			in.Attempts = fleet.AddAttempt(in.Attempts, forestall.Operation{Kind: forestall.PreProvision, State: forestall.FailedOperation, Destination: "shop-2", Code: code})
-		}
-		if got := situation.New(in).Repairable(&in.Members[1]); got != want {
-			t.Errorf("code %q: repairable %t", code, got)
-		}
-	}
-}
-
 func TestPrimaryLoadingDataIsReplacedOnlyByAutomaticFailover(t *testing.T) {
 	commitsWait := func(in *situation.Snapshot) {
 		in.Spec.Driver, in.Spec.Redis, in.Spec.Postgres, in.Spec.Policy.AutonomyFor = "postgres", nil, &forestall.PostgresSpec{Sync: 1}, nil

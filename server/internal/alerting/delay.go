@@ -17,7 +17,7 @@ func minDuration(name string) time.Duration {
 		return evidence.TTL
 	case failureNotAverted:
 		return 15 * time.Second // a pool that fills looks like a leak until it levels off
-	case nodeAtRisk, seriesMissing, instanceUnhealthy:
+	case nodeAtRisk, seriesMissing, instanceUnhealthy, repairFailing:
 		return 30 * time.Second
 	case probeInconclusive, "DatacenterUnreachable", "FederationLeaderLost":
 		return 10 * time.Second

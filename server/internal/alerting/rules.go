@@ -93,6 +93,7 @@ func (in ruleInput) alerts() []forestall.Alert {
 	for g := range in.state.GroupsIn(in.groups) {
 		about := forestall.Alert{Group: g.Spec.ID}
 		out = append(out, in.healthAlerts(g)...)
+		out = append(out, repairAlerts(in.state.ResourcesOf(g.Spec.ID))...)
 		if floor := in.missingStandbys(g); floor > 0 {
 			add(noStandbyReady, critical, about, "%s has no ready standby (required: %d)", g.Spec.ID, floor)
 		}

@@ -84,6 +84,12 @@ function Details({ resource: r }: { resource: Message<"Resource"> }) {
         </Text>
       )}
       {r.replication && <Replication {...r.replication} />}
+      {r.repair && (
+        <Notice tone="warn" title={`Cannot rejoin (cause: ${r.repair.cause})`}>
+          <Text>{r.repair.error}</Text>
+          <Text>To fix: {r.repair.remedy}</Text>
+        </Notice>
+      )}
       {r.replication?.mismatch && (
         <Notice tone="warn" title="This host differs from the primary's">
           {r.replication.mismatch}

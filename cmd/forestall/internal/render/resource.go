@@ -96,7 +96,7 @@ func PendingChanges(w io.Writer, resources ...*forestallpb.Resource) {
 
 // Replication shows the replication status of database resources.
 func Replication(w io.Writer, resources ...*forestallpb.Resource) {
-	if !slices.ContainsFunc(resources, func(r *forestallpb.Resource) bool { return r.GetReplication() != nil }) {
+	if !slices.ContainsFunc(resources, func(r *forestallpb.Resource) bool { return r.GetReplication() != nil || r.GetRepair() != nil }) {
 		return
 	}
 	var rows [][]string
@@ -115,6 +115,9 @@ func Replication(w io.Writer, resources ...*forestallpb.Resource) {
 	fmt.Fprintln(w, "\nreplication")
 	format.Table(w, "RESOURCE NODE ROLE TIMELINE LSN LAG SYNC PENDING-RESTART", rows)
 	for _, r := range resources {
+		if f := r.GetRepair(); f != nil {
+			fmt.Fprintf(w, "warning: %s cannot rejoin (cause: %s, failed attempts: %d): %s\nto fix: %s\n", r.GetId(), f.GetCause(), f.GetFailures(), f.GetError(), f.GetRemedy())
+		}
 		if mismatch := r.GetReplication().GetMismatch(); mismatch != "" {
 			fmt.Fprintf(w, "warning: %s: %s\n", r.GetId(), mismatch)
 		}

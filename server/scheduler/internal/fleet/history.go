@@ -66,6 +66,9 @@ func (c *Totals) addEnded(g forestall.Group, op *forestall.Operation, in *situat
 			m.OnDemand = op.Predictive && op.State == forestall.Succeeded && c.Now.Sub(op.EndedAt) < in.Spec.Policy.DrillAge.D()
 		}
 	}
+	if c.addFailedRepair(g, op, in) {
+		return
+	}
 	if op.Index < g.Index && (op.State == forestall.FailedOperation || op.State == forestall.Undone || op.Progress != nil) {
 		return // the spec was applied since, which resets the retry delay
 	}
@@ -91,9 +94,6 @@ func AddAttempt(all []situation.Attempt, op forestall.Operation) []situation.Att
 		a.Refused = op.Code != forestall.ReasonWithdrawn
 	default:
 		a.Failures++
-		if op.Code == forestall.ReasonPrimaryNotServing {
-			op.Destination = ""
-		}
 		a.Why, a.Code, a.Destinations = op.Error, op.Code, append(a.Destinations, op.Destination)
 		if op.Node != "" {
 			a.Nodes = append(a.Nodes, op.Node)

@@ -152,6 +152,10 @@ func Retry(k *situation.Group, p situation.Proposal) forestall.Guard {
 	if p.Kind == forestall.Restart && len(k.Active) > 1 && !a.Refused { // each instance has its own delay
 		ago = k.In.Now.Sub(p.Source.RestartedAt)
 	}
+	if m := p.Destination; p.Kind == forestall.PreProvision && m != nil && k.RepairDelay(m) > 0 {
+		return situation.NewGuard("retry", false, fmt.Sprintf("consecutive failed attempts: %d, cause: %s", m.Repair.Failures, m.Repair.Cause),
+			"a further "+k.RepairDelay(m).Round(time.Second).String(), cmp.Or(m.Repair.Remedy, "wait for the next retry")+"; the last error was: "+m.Repair.Error)
+	}
 	if a.Refused {
 		return situation.NewGuard("retry", ago >= full, "cancelled by an operator "+ago.Round(time.Second).String()+" ago", full.String(), "wait, or start the operation manually")
 	}

@@ -86,7 +86,7 @@ func TestBlockedCommitsDoNotWaitForAStandbyThatCannotStart(t *testing.T) {
 	in.Places[1].Nodes = append(in.Places[1].Nodes, situation.NodeInfo{ID: "west-2", Slots: 4, Alive: true, Connected: true})
 	m := &in.Members[1]
 	m.Phase, m.PhaseSince, m.Health, m.Seen = forestall.Provisioning, fixture.Noon.Add(-6*time.Second), forestall.HealthFailed, &situation.Observation{Running: "no", At: fixture.Noon}
-	in.Attempts = []situation.Attempt{{Kind: forestall.PreProvision, Failures: situation.RejoinTries, EndedAt: fixture.Noon.Add(-5 * time.Second), Destinations: []forestall.ResourceID{m.ID, m.ID, m.ID}}}
+	m.Repair = forestall.RepairFailure{Cause: forestall.RepairHost, Failures: situation.RejoinTries, At: fixture.Noon}
 	if d := Decide(in); d.Operation != forestall.PreProvision || d.Node != "west-2" {
 		t.Error(d.Reason)
 	}

@@ -12,7 +12,7 @@ import (
 // provided that the active instances are healthy.
 func expiredQuarantine(k *situation.Group) *situation.Member {
 	for _, m := range k.Quarantined {
-		if m.Claim == "" && k.StablyHealthy() && k.MayDiscardData() && k.In.Now.Sub(m.PhaseSince) >= k.Policy.MinKeep.D() {
+		if m.Claim == "" && k.StablyHealthy() && k.MayDiscardData() && k.In.Now.Sub(m.PhaseSince) >= k.Policy.MinKeep.D() && !underRepair(k, m) {
 			return m
 		}
 	}

@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -12,26 +13,54 @@ import (
 
 // rejoinCandidate returns a member that could replicate from the current primary but does not:
 // an unready or failed standby or, while the group lacks standbys, a quarantined resource. A
-// member whose rejoin has failed repeatedly is skipped, so that it is replaced.
+// member whose rejoin has failed repeatedly lets the others go first during its retry delay.
 func rejoinCandidate(k *situation.Group) *situation.Member {
 	primaryRuns := k.Running(k.Source) && !k.Failed() && k.Source.Phase == forestall.Steady
 	if k.MultiWriter() || !primaryRuns || !k.MayDiscardData() {
 		return nil
 	}
-	all := slices.Concat(k.Unready, k.FailedStandbys)
-	all = append(all, slices.DeleteFunc(slices.Clone(k.Quarantined), func(m *situation.Member) bool {
-		return guards.SharesHost(k, m) || !k.WantsBack(m) && (!k.InOneDomain() && !k.LacksHotStandby() || k.InSourceDomain(m.Environment))
-	})...)
-	for _, m := range rejoinOrder(k, all) {
+	var delayed *situation.Member
+	for _, m := range rejoinOrder(k, slices.Concat(k.Unready, k.FailedStandbys, wantedBack(k))) {
 		// Retry a member that keeps failing at most once per facts.EvidenceTTL, like a standby that lost
 		// its readiness.
 		retryDue := m.Health != forestall.HealthFailed || m.Phase == forestall.Quarantine || k.UnchangedFor(m) >= facts.EvidenceTTL
 		retryDue = retryDue || k.Exited(m) && k.In.Now.Sub(m.PhaseSince) >= facts.EvidenceTTL
-		if m.Claim == "" && k.AgentAvailable(m) && retryDue && k.Repairable(m) && !k.Partitioned(m) {
+		switch {
+		case m.Claim != "" || !k.AgentAvailable(m) || !retryDue || !k.Repairable(m) || k.Partitioned(m) || replaced(k, m):
+		case k.FailedRejoins(m) < situation.RejoinTries || k.RepairDelay(m) == 0:
 			return m
+		case delayed == nil:
+			delayed = m
 		}
 	}
-	return nil
+	return delayed
+}
+
+// wantedBack returns the quarantined resources that the group needs as standbys.
+func wantedBack(k *situation.Group) []*situation.Member {
+	return slices.DeleteFunc(slices.Clone(k.Quarantined), func(m *situation.Member) bool {
+		return guards.SharesHost(k, m) || !k.WantsBack(m) && (!k.InOneDomain() && !k.LacksHotStandby() || k.InSourceDomain(m.Environment))
+	})
+}
+
+// replaced reports whether the group has stopped waiting for m, and has enough ready standbys without it.
+func replaced(k *situation.Group, m *situation.Member) bool {
+	return m.Role == forestall.RoleStandby && !k.AwaitsRepair(m) && k.Superseded(m)
+}
+
+// underRepair reports whether the failed rejoin of the quarantined resource m will be repeated.
+func underRepair(k *situation.Group, m *situation.Member) bool {
+	return m.Repair.Failures > 0 && k.Repairable(m) && slices.Contains(wantedBack(k), m)
+}
+
+// awaitsFormerPrimaries reports whether the repair of quarantined copies is expected to supply all
+// missing standbys.
+func awaitsFormerPrimaries(k *situation.Group) bool {
+	expected := 0
+	for _, m := range k.Quarantined {
+		expected += situation.Count(underRepair(k, m) && k.AwaitsRepair(m) && k.AgentAvailable(m) && !k.Partitioned(m))
+	}
+	return expected > 0 && expected >= max(k.Floor()-k.StandbyCount(), len(k.MissingCopies()))
 }
 
 // rejoin makes the rejoinCandidate a standby. That restores the group's earlier topology, so
@@ -49,7 +78,7 @@ func rejoin(k *situation.Group) situation.Proposal {
 // run one at a time, and synchronous commits are blocked until the first one ends. A running
 // standby only needs a new upstream, whereas a failed copy may need a base backup or have a
 // hung disk. A standby loses that place after two failed attempts. The other members are sorted
-// by failed attempts, so that one that cannot start does not delay the rest.
+// by failed attempts and then take turns, so that one that cannot start does not delay the rest.
 func rejoinOrder(k *situation.Group, waiting []*situation.Member) []*situation.Member {
 	if !k.Can.HoldsData {
 		return waiting
@@ -64,7 +93,9 @@ func rejoinOrder(k *situation.Group, waiting []*situation.Member) []*situation.M
 			rest = append(rest, m)
 		}
 	}
-	slices.SortStableFunc(rest, func(a, b *situation.Member) int { return k.FailedRejoins(a) - k.FailedRejoins(b) })
+	slices.SortStableFunc(rest, func(a, b *situation.Member) int {
+		return cmp.Or(min(k.FailedRejoins(a), situation.RejoinTries)-min(k.FailedRejoins(b), situation.RejoinTries), a.Repair.At.Compare(b.Repair.At))
+	})
 	// Commits never wait for a standby that cannot be synchronous.
 	return slices.SortedStableFunc(slices.Values(append(first, rest...)), func(a, b *situation.Member) int { return situation.TrueLast(a.Standby.NoSync, b.Standby.NoSync) })
 }
@@ -72,10 +103,10 @@ func rejoinOrder(k *situation.Group, waiting []*situation.Member) []*situation.M
 // awaitsRejoin reports whether an existing database copy is about to replicate from a new
 // primary. A base backup started now would delay that rejoin, and the commits that wait for
 // it. The wait is bounded: a standby that does not rejoin soon is marked unready, and a former
-// primary counts only until the new primary serves.
+// primary counts only until the new primary serves, or while the group awaits its repair.
 func awaitsRejoin(k *situation.Group) bool {
 	stale := func(m *situation.Member) bool {
 		return !m.StaleSince.IsZero() && m.Tier == forestall.Hot && k.Running(m)
 	}
-	return k.Can.HoldsData && (slices.ContainsFunc(k.Standbys, stale) || len(k.Quarantined) > 0 && !k.MayDiscardData())
+	return k.Can.HoldsData && (slices.ContainsFunc(k.Standbys, stale) || len(k.Quarantined) > 0 && !k.MayDiscardData() || awaitsFormerPrimaries(k))
 }

@@ -26,7 +26,7 @@ func TestDatabaseCopyIsKeptUnlessPrimaryIsServing(t *testing.T) {
 		"rejoin": unready,
 		"standby-failed": func(in *situation.Snapshot) {
 			unready(in)
-			in.Attempts = []situation.Attempt{{Kind: forestall.PreProvision, Failures: situation.RejoinTries, EndedAt: fixture.Noon}}
+			in.Members[1].Repair = forestall.RepairFailure{Cause: forestall.RepairDiverged, Failures: 1, At: fixture.Noon}
 		},
 		"scale-down":      func(in *situation.Snapshot) { in.Spec.Standbys[0].When.Always = false },
 		"retire":          quarantined("shop-3"),
@@ -53,7 +53,7 @@ func TestUnreadyStandbyReceivingCommitsIsKeptUntilReplaced(t *testing.T) {
 	in.Spec.Standbys[0].When.Always = true
 	paused := &in.Members[1]
 	paused.Phase, paused.Seen.Ready, paused.Seen.Flushing = forestall.Provisioning, false, true
-	in.Attempts = []situation.Attempt{{Kind: forestall.PreProvision, Failures: situation.RejoinTries, EndedAt: fixture.Noon}}
+	paused.Repair = forestall.RepairFailure{Cause: forestall.RepairDiverged, Failures: 1, At: fixture.Noon}
 	if d := Decide(in); d.Operation == forestall.Deprovision {
 		t.Errorf("the only synchronous standby is removed: %s", d.Reason)
 	}

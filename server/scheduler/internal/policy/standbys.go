@@ -91,8 +91,8 @@ func keepFloor(k *situation.Group) situation.Proposal {
 	return adoptReplica(k, p)
 }
 
-// unusableStandby returns a standby that has been failed or unready for the hold-down, or a
-// resource left behind by an aborted operation. It requires a fresh report about the resource.
+// unusableStandby returns a standby that has been failed or unready for the hold-down, a diverged
+// copy, or a resource left behind by an aborted operation. It requires a fresh report from the node.
 func unusableStandby(k *situation.Group) *situation.Member {
 	if !k.MayDiscardData() {
 		return nil
@@ -104,12 +104,22 @@ func unusableStandby(k *situation.Group) *situation.Member {
 		if k.Can.HoldsData && m.Role == forestall.RoleStandby && useful && !k.Superseded(m) {
 			continue
 		}
-		if m.Claim == "" && reportedUnusable(k, m) && k.UnchangedFor(m) >= k.Policy.HoldDown.D() {
+		if m.Repair.Failures > 0 && k.AwaitsRepair(m) && !k.Partitioned(m) {
+			continue
+		}
+		if m.Claim == "" && reportedUnusable(k, m) && (diverged(m) || k.UnchangedFor(m) >= k.Policy.HoldDown.D()) {
+			return m
+		}
+	}
+	for _, m := range k.Quarantined { // its host may be the only one for a new copy
+		if m.Claim == "" && diverged(m) && k.AgentAvailable(m) && k.WantsBack(m) {
 			return m
 		}
 	}
 	return nil
 }
+
+func diverged(m *situation.Member) bool { return m.Repair.Cause == forestall.RepairDiverged }
 
 // reportedUnusable reports whether a fresh report shows that m is not ready or fails its
 // probes.
@@ -122,7 +132,7 @@ func retireFailed(k *situation.Group) situation.Proposal {
 	m := unusableStandby(k)
 	return situation.Proposal{
 		Act: true, Kind: forestall.Deprovision, Destination: m,
-		Why: fmt.Sprintf("standby %s has been unusable for %s: %s", m.ID, k.Age(situation.Later(m.HealthSince, m.PhaseSince)), cmp.Or(m.Reason, string(m.State()))),
+		Why: fmt.Sprintf("standby %s has been unusable for %s: %s", m.ID, k.Age(situation.Later(m.HealthSince, m.PhaseSince)), cmp.Or(m.Repair.Error, m.Reason, string(m.State()))),
 	}
 }
 

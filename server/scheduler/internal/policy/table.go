@@ -149,7 +149,7 @@ var table = []rule{
 	{"prepare-along", created, yields, lacksStandbyForUnit, provisionForUnit, "Adds a standby, because a dependent group is at risk."},
 
 	// Upkeep.
-	{"standby-failed", created, yields, exists(unusableStandby), retireFailed, "Removes a standby that has been unusable for `policy.hold_down`."},
+	{"standby-failed", created, yields, exists(unusableStandby), retireFailed, "Removes a standby that has been unusable for `policy.hold_down`. A database's copy must have a ready replacement, or have diverged."},
 	{"standby-outdated", services, yields, hasOutdatedStandby, replaceOutdated, "Replaces a standby that runs an old release."},
 	{"scale-down", created, yields, exists(surplus), scaleDown, "Removes a standby that is no longer needed, after `policy.min_keep`."},
 	{"retire", created, yields, exists(expiredQuarantine), retireSource, "Removes a resource that has been in quarantine for `policy.min_keep`."},

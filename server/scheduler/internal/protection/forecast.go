@@ -160,6 +160,9 @@ func (s Survey) at(g forestall.Group, f Forecast) situation.Snapshot {
 	in.Status.Operation, in.Status.Pending, in.Budgets = nil, nil, situation.Budgets{}
 	in.Holds = slices.DeleteFunc(in.Holds, func(h forestall.Hold) bool { return !h.Until.IsZero() && h.Until.Before(f.Deadline) })
 	earlier(&in.Status.CoolDownUntil)
+	for i := range in.Members {
+		earlier(&in.Members[i].Repair.At)
+	}
 	for i := range in.Attempts {
 		earlier(&in.Attempts[i].EndedAt)
 	}
