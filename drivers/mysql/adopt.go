@@ -14,6 +14,7 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers/internal/adoption"
 	"github.com/forestall/forestall/drivers/internal/dbserver"
+	"github.com/forestall/forestall/drivers/internal/dispose"
 	"github.com/forestall/forestall/drivers/internal/prereq"
 	"github.com/forestall/forestall/internal/db/binlog"
 )
@@ -152,6 +153,9 @@ func (s *server) vacateAdopted(keep bool) error {
 		return os.Rename(path, path+suffix)
 	}
 	if err := vacate(ad.Data); err != nil {
+		return err
+	}
+	if err := dispose.Register(s.ref, ad.Data+suffix, keptReason); err != nil {
 		return err
 	}
 	logs := slices.Clone(ad.Indexes) // those outside the data directory remain

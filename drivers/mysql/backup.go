@@ -120,7 +120,7 @@ func (r *chunkReader) Read(data []byte) (n int, err error) {
 			return 0, io.EOF
 		case r.left == failed:
 			text, _ := io.ReadAll(io.LimitReader(r.from, maxChunk))
-			r.err = fmt.Errorf("on the donor: %s", text)
+			r.err = sourceFault(0, fmt.Errorf("on the donor: %s", text))
 			return 0, r.err
 		}
 	}
@@ -208,7 +208,7 @@ func (s *server) acceptDonor(ctx context.Context, listener net.Listener, h histo
 	case conn := <-accepted:
 		return conn, nil
 	case <-ctx.Done():
-		return nil, fmt.Errorf("the donor's agent did not connect to %s; check its log, the firewall and mysql.password_file: %w", listener.Addr(), ctx.Err())
+		return nil, misconfigured(fmt.Errorf("the donor's agent did not connect to %s; check its log, the firewall and mysql.password_file: %w", listener.Addr(), ctx.Err()))
 	}
 }
 

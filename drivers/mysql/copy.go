@@ -18,16 +18,18 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/forestall/forestall/api/forestall"
-	"github.com/forestall/forestall/drivers/internal/dbserver"
+	"github.com/forestall/forestall/drivers/internal/dispose"
 	"github.com/forestall/forestall/drivers/internal/prereq"
 	"github.com/forestall/forestall/internal/db/binlog"
 	"github.com/forestall/forestall/internal/db/mysqllogin"
+	"github.com/forestall/forestall/internal/disposal"
 )
 
 // copy replaces the resource's data with a copy of the source's. A standby that still acknowledges commits
 // keeps running until the copy is complete.
-func (s *server) copy(ctx context.Context, replaces bool) error {
-	src, err := s.querySource(ctx, s.ref.Source)
+func (s *server) copy(ctx context.Context) error {
+	replaces := s.r.Usable
+	src, err := s.awaitSource(ctx)
 	if err == nil {
 		err = s.storePassword(ctx)
 	}
@@ -38,10 +40,10 @@ func (s *server) copy(ctx context.Context, replaces bool) error {
 		return err
 	}
 	s.register(ctx, src, "")
-	retire := sync.OnceValues(func() (bool, error) { return s.retireData(ctx, replaces) })
+	retire := sync.OnceValues(func() (retired, error) { return s.retireData(ctx) })
 	if st, _ := s.status(ctx); st.source() != s.ref.Source || !s.r.Link.acknowledges() {
-		keep, err := retire()
-		if err == nil && !keep && s.r.Adopted == nil && !s.hasRoomForCopy(s.dir.String()) {
+		old, err := retire()
+		if err == nil && old.disposable(src) && s.r.Adopted == nil && !s.hasRoomForCopy(s.dir.String()) {
 			err = s.clearData(ctx)
 		}
 		if err != nil {
@@ -53,26 +55,26 @@ func (s *server) copy(ctx context.Context, replaces bool) error {
 	if err := s.fetch(ctx, src, staging); err != nil {
 		return err
 	}
-	keep, err := retire()
+	old, err := retire()
 	if err != nil {
 		return err
 	}
-	if now, err := s.querySource(ctx, s.ref.Source); err == nil {
+	if now, err := s.awaitSource(ctx); err == nil {
 		src = now
-	} else if s.r.Link.Source != "" { // the former data may now be the only one with the last writes
+	} else if replaces || s.r.Link.Source != "" { // the former data may now be the only one with the last writes
 		return err
 	}
 	if err := s.raiseFloor(src.status, src.upstream); err != nil {
 		return err
 	}
-	if err := s.install(ctx, staging, keep); err != nil {
+	if err := s.install(ctx, staging, !old.disposable(src)); err != nil {
 		return err
 	}
 	if err := inOrder(ctx, s.layOut, s.start, s.resetCopy(src.applied)); err != nil {
 		return err
 	}
 	if replaces {
-		return within(ctx, resumeWithin, s.follow(false))
+		return resuming(ctx, s.follow(false))
 	}
 	return s.follow(false)(ctx)
 }
@@ -84,26 +86,36 @@ func (s *server) staging() string {
 	return s.dir.At("copy")
 }
 
-// retireData stops the server and saves the transactions that only it has. keep is true if the data may have
-// other changes that the source lacks.
-func (s *server) retireData(ctx context.Context, exists bool) (keep bool, _ error) {
-	if !exists {
-		return false, s.kill(ctx)
+// retired describes the data of a server that was stopped for a new copy.
+type retired struct {
+	unfinished bool       // it never was a complete copy
+	described  bool       // its GTIDs are known, and no conflict suggests changes without one
+	unsaved    binlog.Set // its transactions that are not in discardedDir
+}
+
+// disposable reports whether the data may be deleted, given the present state of the source.
+func (old retired) disposable(src source) bool {
+	return disposal.Permitted(disposal.Evidence{Empty: old.unfinished, Contained: old.described && len(old.unsaved.Minus(src.applied)) == 0})
+}
+
+// retireData stops the server and saves the transactions that only it has.
+func (s *server) retireData(ctx context.Context) (retired, error) {
+	if !s.r.Usable {
+		return retired{unfinished: true}, s.kill(ctx)
 	}
 	st, unknown := s.status(ctx)
 	if err := s.kill(ctx); err != nil {
-		return false, err
+		return retired{}, err
 	}
-	src, err := s.querySource(ctx, s.ref.Source)
+	src, err := s.awaitSource(ctx)
 	if err != nil {
-		return false, err
+		return retired{}, err
 	}
 	saved, err := s.saveTransactions(ctx, s.paths().Binlog, src.applied, unknown == nil && len(st.errant) == 0)
 	if err == nil {
 		_, err = s.saveTransactions(ctx, s.paths().RelayLog, src.applied.Union(saved), false)
 	}
-	unsaved := st.applied.Latest().Union(st.errant).Minus(src.applied).Minus(saved)
-	return unknown != nil || len(unsaved) > 0 || st.replica["last_sql_error"] != "", err
+	return retired{described: unknown == nil && st.replica["last_sql_error"] == "", unsaved: st.applied.Latest().Union(st.errant).Minus(saved)}, err
 }
 
 func (s *server) dataSize() (size int64) {
@@ -126,7 +138,7 @@ func (s *server) hasRoomForCopy(dir string) bool {
 }
 
 func errNoRoom(dir string) error {
-	return fmt.Errorf("%s has no room for another copy of the data; free some space", dir)
+	return hostFault(fmt.Errorf("%s has no room for another copy of the data; free some space", dir))
 }
 
 // fetch creates a data directory below staging. It prefers a standby as the donor.
@@ -134,6 +146,11 @@ func (s *server) fetch(ctx context.Context, src source, staging string) (err err
 	for _, donor := range slices.Compact([]string{cmp.Or(s.ref.From, s.ref.Source), s.ref.Source}) {
 		if err != nil {
 			s.warn("copying from the primary instead of a standby: %v", err)
+		}
+		if donor != s.ref.Source {
+			if err = s.checkDonor(ctx, donor); err != nil {
+				continue
+			}
 		}
 		if err := cmp.Or(killAll(ctx, toolsOf(s.dir)), os.RemoveAll(staging), s.makeDir(staging, 0o700)); err != nil {
 			return err
@@ -153,6 +170,25 @@ func (s *server) fetch(ctx context.Context, src source, staging string) (err err
 	return err
 }
 
+// checkDonor returns an error unless a copy of the standby at address would catch up with the source.
+func (s *server) checkDonor(ctx context.Context, address string) error {
+	var donor status
+	if err := s.remote(ctx, address, func(ctx context.Context, c *session) (err error) {
+		donor, err = queryStatus(ctx, c)
+		return err
+	}); err != nil {
+		return err
+	}
+	src, err := s.awaitSource(ctx)
+	if err == nil && (!src.applied.Contains(donor.applied) || !donor.applied.Contains(src.purged) || donor.cannotApply()) {
+		return fmt.Errorf("the data of %s differs from the primary's", address)
+	}
+	return err
+}
+
+// keptReason explains to an operator why replaced data is kept.
+const keptReason = "a new copy replaced this data, which may have changes that the primary lacks"
+
 // keepData moves the data of the stopped server aside, unless the copy goes elsewhere.
 func (s *server) keepData() error {
 	if ad := s.r.Adopted; ad != nil && ad.Replaceable {
@@ -160,12 +196,11 @@ func (s *server) keepData() error {
 	} else if ad != nil {
 		return nil
 	}
-	kept := s.dir.At(discardedDir, "data")
-	if err := cmp.Or(os.MkdirAll(filepath.Dir(kept), 0o700), os.RemoveAll(kept), os.Rename(s.dir.Data(), kept), dbserver.SyncDir(filepath.Dir(kept))); err != nil {
-		return err
+	kept, err := dispose.Path(s.ref, s.dir.Data(), disposal.Evidence{}, keptReason)
+	if kept != "" {
+		s.warn("the former data may have changes that the primary lacks, and is kept in %s", kept)
 	}
-	s.warn("the former data may have changes that the primary lacks, and is kept in %s", kept)
-	return nil
+	return err
 }
 
 // install makes the copy in staging the data directory of the stopped server.
@@ -178,6 +213,7 @@ func (s *server) install(ctx context.Context, staging string, keep bool) error {
 	ad := s.r.Adopted
 	if err := s.change(func(r *record) {
 		r.OwnData, r.Usable, r.Writer, r.Fenced, r.Own, r.Link = true, false, false, false, nil, link{Source: s.ref.Source}
+		r.Errant, r.Lacks = false, nil
 		if ad != nil && !ad.Replaceable {
 			r.Adopted = nil
 		}
@@ -234,7 +270,7 @@ func (s *server) requestCopy(ctx context.Context, donor, address string, f func(
 		c, err = s.login(ctx, donor)
 		return err
 	}); err != nil {
-		return err
+		return sourceFault(int64(mysqllogin.Code(err)), err)
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

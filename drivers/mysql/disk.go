@@ -43,14 +43,14 @@ func (s *server) diskFault(ctx context.Context) error {
 func (s *server) whileWritable(ctx context.Context, steps ...func(context.Context) error) error {
 	other := *s
 	if err := other.diskFault(ctx); err != nil {
-		return err
+		return hostFault(err)
 	}
 	writable, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	go func() {
 		for owned.Sleep(writable, time.Second) == nil {
 			if err := other.diskFault(writable); err != nil {
-				cancel(err)
+				cancel(hostFault(err))
 			}
 		}
 	}()

@@ -147,7 +147,7 @@ func TestNeededLogsAreRetainedUpToLimit(t *testing.T) {
 		}
 		b.expect(allRows, a.sql(allRows))
 	}
-	b.do((*Driver).Deprovision)
+	b.do((*Driver).Deprovision, func(r *drivers.Ref) { r.DiscardData = true })
 	if exists(b.ref.Dir) || exists(filepath.Join(l.Spec.MySQL.BinlogDir, "b")) || a.sql("SELECT resource FROM forestall.standby") != "" {
 		t.Error("the removed standby has left something behind")
 	}

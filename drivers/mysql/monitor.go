@@ -144,7 +144,7 @@ func (s *server) standbyState(p *process, st status) *forestall.DataState {
 	if st.received.Count() >= s.r.Floor {
 		data.Received = st.position(st.received)
 	}
-	if st.cannotApply() { // a failover then compares its relay log, but does not try to promote it
+	if st.cannotApply() || len(st.lacks) > 0 { // a failover then compares its relay log, but does not try to promote it
 		data.Replayed = forestall.Position{}
 	}
 	if !st.caughtUp() {
@@ -160,6 +160,9 @@ func (s *server) standbyState(p *process, st status) *forestall.DataState {
 func describeDivergence(p *process, st status) string {
 	if gtids := cmp.Or(st.errant.String(), *cmp.Or(p.diverged.Load(), new(string))); gtids != "" {
 		return "errant transactions that the primary lacks: " + gtids
+	}
+	if len(st.lacks) > 0 {
+		return "it lacks transactions of the primary that are in no binary log, and needs a new copy: " + st.lacks.String()
 	}
 	return ""
 }

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/forestall/forestall/internal/lazyregexp"
@@ -35,7 +36,10 @@ persisted_globals_load = OFF
 
 // newGroupOptions returns the defaults of a database that Forestall creates.
 func newGroupOptions() map[string]string {
-	return map[string]string{"character_set_server": "utf8mb4", "skip_name_resolve": "ON", "max_binlog_size": "128M", "binlog_expire_logs_seconds": "604800"}
+	return map[string]string{
+		"character_set_server": "utf8mb4", "skip_name_resolve": "ON", "max_binlog_size": "128M", "binlog_expire_logs_seconds": "604800",
+		"max_user_connections": strconv.Itoa(defaultUserLimit),
+	}
 }
 
 func (s *server) optionFile() string { return s.dir.At("conf", "my.cnf") }

@@ -131,6 +131,7 @@ func (s *server) commitEpoch(ctx context.Context) error {
 	}
 	return s.change(func(r *record) {
 		r.Writer, r.Fenced, r.History, r.Link, r.Own, r.Floor = true, false, h, link{}, nil, 0
+		r.Errant, r.Lacks = false, nil
 	})
 }
 

@@ -60,19 +60,19 @@ func (s *server) obtainData(ctx context.Context) error {
 	case s.ref.Source != "" && s.hasData():
 		return s.rejoin(ctx)
 	case s.ref.Source != "":
-		return s.copy(ctx, false)
+		return s.copy(ctx)
 	case s.r.Usable || s.r.Link.Source != "":
 		return inOrder(ctx, s.checkProvisioned, s.start, s.resume)
 	}
 	if err := s.change(func(r *record) {
-		r.Shared = sharedConfig{Options: newGroupOptions(), Variables: map[string]string{scheduler: s.dialect("ON", "OFF")}}
+		r.Shared = sharedConfig{Options: newGroupOptions(), Variables: map[string]string{scheduler: s.dialect("ON", "OFF")}, UserLimits: []int64{defaultUserLimit}}
 	}); err != nil {
 		return err
 	}
 	if err := s.initialize(ctx); err != nil {
 		return err
 	}
-	if err := s.asAdministrator(ctx, s.createSchema, s.createAccounts); err != nil {
+	if err := s.asAdministrator(ctx, s.createSchema, s.createAccounts, s.reserveConnections); err != nil {
 		return err
 	}
 	return s.change(func(r *record) { r.Usable = true })
@@ -94,6 +94,7 @@ func (s *server) prepareNew(ctx context.Context) error {
 }
 
 // clearData removes the data and logs that the driver has created, and gives the server a new identity.
+// The data must be an unfinished copy, or disposal.Permitted must have allowed its removal.
 func (s *server) clearData(context.Context) error {
 	logs := s.r.LogDir
 	if logs == "" && s.spec.BinlogDir != "" && !s.temporary {

@@ -46,6 +46,10 @@ type record struct {
 	Link    link    `json:"link,omitzero"`
 	// Own holds a standby's own GTIDs that its source has too. Any others are errant.
 	Own binlog.Set `json:"own,omitempty"`
+	// Errant is true if the last comparison found transactions that the source lacks.
+	Errant bool `json:"errant,omitempty"`
+	// Lacks holds the source's GTIDs that a standby cannot receive, because they are in no binary log.
+	Lacks binlog.Set `json:"lacks,omitempty"`
 	// Floor is the number of transactions that a standby had when it discarded some in order to
 	// fetch them again. It reports no received position below that.
 	Floor uint64 `json:"floor,omitempty"`

@@ -10,34 +10,46 @@ import (
 	"math"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/internal/dbserver"
+	"github.com/forestall/forestall/drivers/internal/dispose"
 	"github.com/forestall/forestall/drivers/internal/prereq"
 	"github.com/forestall/forestall/internal/db/binlog"
 	"github.com/forestall/forestall/internal/db/mysqllogin"
 )
 
-// errDiverged means that a standby cannot reach the state of its source through replication.
-var errDiverged = errors.New("the data has diverged")
-
 // resumeWithin limits the waits of a rejoin before and after a copy, so that the leader can attend to other standbys.
 const resumeWithin = 5 * time.Minute
 
-// rejoin turns existing data into a standby of ref.Source, or else replaces it.
+// resuming calls f with that limit. Reaching it is slowness, unless the error has another cause.
+func resuming(ctx context.Context, f func(context.Context) error) error {
+	return within(ctx, resumeWithin, func(ctx context.Context) error {
+		err := f(ctx)
+		if ctx.Err() != nil {
+			return drivers.Because(forestall.RepairSlow, "", err)
+		}
+		return err
+	})
+}
+
+// rejoin turns existing data into a standby of ref.Source, and replaces it only if it has diverged.
 func (s *server) rejoin(ctx context.Context) error {
-	err := within(ctx, resumeWithin, func(ctx context.Context) error {
+	err := resuming(ctx, func(ctx context.Context) error {
 		err := s.whileWritable(ctx, s.killHungStandby, s.rollBackUnsent, s.start, s.rotatePassword, s.follow(true))
 		if errors.Is(err, errBroken) { // the relay log may be damaged
 			err = s.whileWritable(ctx, s.follow(false))
 		}
 		return err
 	})
-	if ctx.Err() != nil || !errors.Is(err, errDiverged) && !errors.Is(err, errBroken) && !errors.Is(err, errExited) {
+	if ctx.Err() != nil || !errors.Is(err, errDiverged) {
 		return err
 	}
 	s.warn("the standby needs a new copy: %v", err)
-	return s.copy(ctx, true)
+	return s.copy(ctx)
 }
 
 // rollBackUnsent handles a former primary. Its crash recovery would commit transactions that no standby has
@@ -46,7 +58,7 @@ func (s *server) rollBackUnsent(ctx context.Context) error {
 	if !s.r.Writer && !s.r.Fenced || !s.r.MariaDB || s.running() != nil {
 		return nil
 	}
-	src, err := s.querySource(ctx, s.ref.Source)
+	src, err := s.awaitSource(ctx)
 	if err != nil {
 		return err
 	}
@@ -59,7 +71,10 @@ func (s *server) rollBackUnsent(ctx context.Context) error {
 	if err := s.renewServerID(); err != nil { // its later GTIDs must not stand for these, which a standby may have
 		return err
 	}
-	return s.startWith(ctx, "--init-rpl-role=SLAVE")
+	if err := s.startWith(ctx, "--init-rpl-role=SLAVE"); !errors.Is(err, errExited) && !isAccountError(err) {
+		return err
+	}
+	return nil // the server exits if it cannot roll them back; an ordinary start then shows the cause
 }
 
 // compare returns this server's status and then the source's, which must therefore contain it.
@@ -72,6 +87,10 @@ func (s *server) compare(ctx context.Context, address string) (st status, src so
 	}
 	st.errant = st.applied.Latest().Union(st.errant).Minus(src.applied)
 	return st, src, s.change(func(r *record) {
+		r.Errant = len(st.errant) > 0
+		if r.Lacks = src.purged.Minus(st.received); len(r.Lacks) == 0 {
+			r.Lacks = nil
+		}
 		if r.Own, r.Shared = src.applied.From(st.server["identity"]), src.Config; len(r.Own) == 0 {
 			r.Own = nil
 		}
@@ -86,7 +105,12 @@ func (s *server) follow(keepRelayLog bool) func(context.Context) error {
 				return err
 			}
 		}
-		st, src, err := s.compare(ctx, s.ref.Source)
+		var st status
+		var src source
+		err := whenAdmitted(ctx, func() (err error) {
+			st, src, err = s.compare(ctx, s.ref.Source)
+			return err
+		})
 		keep := keepRelayLog && s.r.History == src.upstream && s.r.Link.Source == s.ref.Source
 		if err == nil && len(st.errant) == 0 && !src.applied.Contains(st.received) {
 			keep = false
@@ -149,22 +173,32 @@ func (s *server) awaitCatchUp(ctx context.Context, src source) error {
 		return errNotRunning
 	}
 	p.diverged.Store(nil)
-	checked := time.Now()
+	checked, connected := time.Now(), time.Now()
 	err := poll(ctx, func() (bool, error) {
 		st, err := s.status(ctx)
+		rejection, patience := st.replica.Int("last_io_errno"), connectionPatience
+		if rejection == 0 {
+			connected = time.Now()
+		} else if slices.Contains(accountErrors, rejection) {
+			patience = remoteTimeout // enough to learn of a change of the synchronous standby set
+		}
 		switch why = s.whyUnready(p, st); {
 		case err != nil:
 			return false, err
-		case len(st.errant) > 0:
+		case len(st.errant) > 0, len(st.lacks) > 0:
 			return false, errDiverged
 		case !st.applying() || !st.receiving():
 			return false, st.whyStopped()
 		case why == "" && st.neededLog() != "" && st.received.Contains(src.applied) && (st.applied.Contains(src.applied) || st.locked || src.link.Delay > 0):
 			s.register(ctx, src, st.neededLog())
 			return true, nil
+		case st.source() == "" && time.Since(connected) > patience:
+			return false, sourceFault(rejection, errors.New("the receiver thread cannot connect"))
 		case time.Since(checked) > time.Second: // the synchronous standby set may have changed
 			checked = time.Now()
-			return false, s.keepUp(ctx, p)
+			if err := s.keepUp(ctx, p); mysqllogin.Code(err) != mysqllogin.TooManyConnections { // the receiver may have the last one
+				return false, err
+			}
 		}
 		s.ref.Report(95, fmt.Sprintf("catching up: %d of %d transactions applied", st.applied.Count(), src.applied.Count()))
 		return false, nil
@@ -175,7 +209,7 @@ func (s *server) awaitCatchUp(ctx context.Context, src source) error {
 	return s.inherit(ctx, p)
 }
 
-// discardedDir holds what rejoins have discarded. The driver never removes it.
+// discardedDir holds the transactions that rejoins have discarded. The driver never removes it.
 const discardedDir = "discarded"
 
 // saveTransactions writes the transactions of a log that the source lacks to a file for the operator, and returns them.
@@ -204,5 +238,5 @@ func (s *server) saveTransactions(ctx context.Context, base string, source binlo
 		return nil, err
 	}
 	s.warn("transactions that the primary lacks (%s%s) are saved in %s", s.dialect("", "up to "), saved, path)
-	return saved, nil
+	return saved, dispose.Register(s.ref, path, "a binary log of transactions that the primary was not verified to have")
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/internal/dispose"
 )
 
 // Release implements drivers.Releaser. The server keeps running in its role, and later starts in that role.
@@ -77,7 +78,8 @@ func (s *server) restoreVariables(ctx context.Context) error {
 	return s.restoreBypass(ctx)
 }
 
-// Deprovision implements drivers.Driver. It keeps the data of an adopted server, and what rejoins have discarded.
+// Deprovision implements drivers.Driver. It keeps the data of an adopted server, what rejoins have discarded,
+// and data that the leader has not verified to exist elsewhere.
 func (d *Driver) Deprovision(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 	r, exists, err := stateFile.Leave(ref, discardedDir, "log")
 	switch {
@@ -111,12 +113,28 @@ func (s *server) remove(ctx context.Context) (drivers.Result, error) {
 	if err := stop(ctx); err != nil {
 		return drivers.Result{}, err
 	}
+	if s.r.Adopted == nil && s.r.OwnData && s.r.Usable { // the relay log may hold the only copy of a commit
+		s.ref.DiscardData = s.ref.DiscardData && !s.r.Errant // positions do not count errant transactions
+		for _, dir := range []string{s.dir.Data(), s.logDir()} {
+			keptAt, err := dispose.Retired(s.ref, dir)
+			if err != nil {
+				return drivers.Result{}, err
+			}
+			res.Message += dispose.Note(keptAt)
+		}
+	}
 	if source := s.r.Link.Source; source != "" { // otherwise the retention ends at mysql.max_retained_binlog
 		_ = s.remote(ctx, source, func(ctx context.Context, c *session) error {
 			return c.Exec(ctx, "DELETE FROM forestall.standby WHERE resource = ?", s.ref.Resource)
 		})
 	}
-	if _, err := os.Stat(s.dir.At(discardedDir)); err == nil {
+	discarded, _ := os.ReadDir(s.dir.At(discardedDir)) // earlier releases did not register these
+	for _, e := range discarded {
+		if err := dispose.Register(s.ref, s.dir.At(discardedDir, e.Name()), "a rejoin set it aside"); err != nil {
+			return drivers.Result{}, err
+		}
+	}
+	if len(discarded) > 0 {
 		res.Message += "; " + s.dir.At(discardedDir) + " remains"
 	}
 	return res, stateFile.Remove(s.dir, created...)

@@ -27,8 +27,12 @@ func (d *Driver) Reload(ctx context.Context, ref drivers.Ref) ([]forestall.Pendi
 	if p == nil || !s.r.Usable {
 		return nil, nil
 	}
+	lockedOut := s.keepAccounts(ctx)
 	if err := s.maintain(ctx, p); err != nil && ctx.Err() == nil { // Monitor reports its effects
 		d.cfg.Log.Info("periodic maintenance failed", "group", ref.Group, "resource", ref.Resource, "err", err)
+	}
+	if lockedOut != nil {
+		return nil, ref.Wrap("reload", lockedOut)
 	}
 	if err := inOrder(ctx, s.checkProduct, s.rotatePassword, s.checkSync, s.acceptSettings); err != nil {
 		return nil, ref.Wrap("reload", err)
@@ -102,7 +106,14 @@ func (s *server) maintain(ctx context.Context, p *process) error {
 	if !s.isPrimary() {
 		return errors.Join(err, s.enforceRole(ctx), s.keepUp(ctx, p))
 	}
-	return errors.Join(err, s.resolveStall(ctx, st, requested), s.resumeWrites(ctx, st), s.enforceRole(ctx), inOrder(ctx, s.captureConfig, s.publish), s.retainLogs(ctx))
+	err = errors.Join(err, s.resolveStall(ctx, st, requested))
+	if st.sync.lacksStandbys() {
+		var failure error
+		if st, failure = s.admitStandby(ctx); failure != nil {
+			return errors.Join(err, failure)
+		}
+	}
+	return errors.Join(err, s.resumeWrites(ctx, st), s.enforceRole(ctx), s.reserveConnections(ctx), inOrder(ctx, s.captureConfig, s.publish), s.retainLogs(ctx))
 }
 
 // keepUp compares a standby with its source, and takes over the source's configuration and choice of account.

@@ -2,7 +2,6 @@ package mysql
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"path/filepath"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/internal/db/binlog"
+	"github.com/forestall/forestall/internal/disposal"
 )
 
 // link is the configuration of a standby's replication connection.
@@ -24,17 +24,6 @@ type link struct {
 }
 
 func (l link) acknowledges() bool { return strings.HasPrefix(l.Account, memberPrefix) }
-
-// errBroken means that replication has stopped with an error.
-var errBroken = errors.New("replication has failed")
-
-// whyStopped returns the error for a replication thread that should be running.
-func (st status) whyStopped() error {
-	if st.replica["last_sql_error"] == "" && st.replica["last_io_error"] == "" {
-		return errors.New("another session has stopped replication")
-	}
-	return errBroken
-}
 
 // stopWithin is how long a replication thread without work may take to stop. One can wait for a lost source, a lock
 // or the rest of a transaction.
@@ -160,9 +149,9 @@ func (s *server) connect(ctx context.Context, want link, h history, keep bool) e
 	case keepsLog:
 		err = s.startApplier(ctx, st)
 	case keep && s.r.Link.Delay == 0:
-		err = inOrder(ctx, s.applyRelayLog, s.discardRelayLog(h))
+		err = inOrder(ctx, s.applyRelayLog, s.discardRelayLog(want.Source, h))
 	default:
-		err = s.discardRelayLog(h)(ctx)
+		err = s.discardRelayLog(want.Source, h)(ctx)
 	}
 	if err != nil {
 		return err
@@ -185,13 +174,23 @@ func (s *server) connect(ctx context.Context, want link, h history, keep bool) e
 	return s.exec(ctx, "START REPLICA")
 }
 
-// discardRelayLog returns a step that resets replication to what has been applied.
-func (s *server) discardRelayLog(h history) func(context.Context) error {
+// discardRelayLog returns a step that resets replication to what has been applied. It first saves
+// the transactions that the source at address is not verified to have.
+func (s *server) discardRelayLog(address string, h history) func(context.Context) error {
 	return func(ctx context.Context) error {
 		if err := s.stopReplication(ctx); err != nil {
 			return err
 		}
 		st, err := s.status(ctx)
+		if err == nil && !st.caughtUp() {
+			var elsewhere binlog.Set
+			if src, err := s.querySource(ctx, address); err == nil {
+				elsewhere = src.applied
+			}
+			if !disposal.Permitted(disposal.Evidence{Contained: elsewhere.Contains(st.received)}) {
+				_, err = s.saveTransactions(ctx, s.paths().RelayLog, st.applied.Union(elsewhere), false)
+			}
+		}
 		if err == nil {
 			err = s.raiseFloor(st, h)
 		}

@@ -208,7 +208,7 @@ func TestBlockedPrimaryAdmitsStandbyWithoutAcknowledging(t *testing.T) {
 	a.acknowledges(a.write(1, 1), 1)
 	c.expect(allRows, a.sql(allRows))
 
-	a.sql("SET GLOBAL max_connections = 20")
+	a.sql("SET GLOBAL max_connections = 20, GLOBAL max_user_connections = 1000")
 	c.crash()
 	a.acknowledgesNone(a.write(30, 1))
 	c.do((*Driver).Restart)
@@ -303,7 +303,7 @@ func TestStandbyThatCannotApplyIsNoCandidateAndIsCopied(t *testing.T) {
 	if contains(t, o.ReadyWhy, "app.t"); o.Data.Replayed.Known() || !o.Data.Received.Known() {
 		t.Errorf("it must count in a comparison, but not as a candidate: %+v", o.Data)
 	}
-	obstacle := filepath.Join(b.ref.Dir, discardedDir) // the first attempt ends just before it moves the data aside
+	obstacle := filepath.Join(filepath.Dir(b.ref.Dir), "_kept") // the first attempt ends just before it moves the data aside
 	must(t, os.WriteFile(obstacle, nil, 0o600))
 	_, err := b.try((*Driver).Provision, with(a))
 	contains(t, err, "not a directory")

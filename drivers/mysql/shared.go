@@ -30,6 +30,9 @@ type sharedConfig struct {
 	DisabledEvents []string `json:"disabled_events,omitempty"`
 	// Privileged lists the MariaDB accounts that may bypass read_only on the primary.
 	Privileged []string `json:"privileged,omitempty"`
+	// UserLimits holds the last values that the driver chose for max_user_connections. It is empty for a
+	// database that was adopted, or created without that limit.
+	UserLimits []int64 `json:"user_limits,omitempty"`
 }
 
 var (

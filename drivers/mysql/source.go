@@ -49,6 +49,16 @@ type source struct {
 	published
 	link       link // with which this standby should connect
 	registered mysqllogin.Row
+	purged     binlog.Set // MySQL's transactions that are in no binary log, such as those of a loaded dump
+}
+
+// awaitSource queries ref.Source, and waits for a free connection there.
+func (s *server) awaitSource(ctx context.Context) (src source, err error) {
+	err = whenAdmitted(ctx, func() (err error) {
+		src, err = s.querySource(ctx, s.ref.Source)
+		return err
+	})
+	return src, err
 }
 
 func (s *server) querySource(ctx context.Context, address string) (src source, _ error) {
@@ -58,11 +68,14 @@ func (s *server) querySource(ctx context.Context, address string) (src source, _
 		if src.status, err = queryStatus(ctx, c); err != nil {
 			return err
 		}
-		row, err := c.Row(ctx, "SELECT state, address, binlog FROM forestall.shared LEFT JOIN forestall.standby ON resource = ?", s.ref.Resource)
+		row, err := c.Row(ctx, "SELECT state, address, binlog /*!80000 , @@global.gtid_purged AS purged */ FROM forestall.shared LEFT JOIN forestall.standby ON resource = ?", s.ref.Resource)
 		if err == nil && (row == nil || src.replica != nil) {
 			err = errors.New("it is not the primary")
 		}
 		if err != nil {
+			return err
+		}
+		if src.purged, err = binlog.Parse(row["purged"]); err != nil {
 			return err
 		}
 		encryption, err := c.Values(ctx, "SHOW SESSION STATUS LIKE 'Ssl_cipher'")
@@ -70,7 +83,7 @@ func (s *server) querySource(ctx context.Context, address string) (src source, _
 		return cmp.Or(err, json.Unmarshal([]byte(row["state"]), &src.published))
 	})
 	if err != nil {
-		return src, fmt.Errorf("query the replication source %s: %w", address, err)
+		return src, sourceFault(int64(mysqllogin.Code(err)), fmt.Errorf("query the replication source %s: %w", address, err))
 	}
 	src.upstream = historyIn(src.writer)
 	for _, id := range []forestall.ResourceID{anyReplica, s.ref.Resource} {
@@ -80,7 +93,7 @@ func (s *server) querySource(ctx context.Context, address string) (src source, _
 	}
 	switch lineage := s.r.History.Lineage; {
 	case strings.Contains(src.server["version"], "MariaDB") != s.r.MariaDB:
-		return src, fmt.Errorf("%s runs version %s; install the same product on this node: %w", address, src.server["version"], forestall.ErrRefused)
+		return src, misconfigured(fmt.Errorf("%s runs version %s; install the same product on this node: %w", address, src.server["version"], forestall.ErrRefused))
 	case s.r.Usable && lineage != "" && lineage != src.upstream.Lineage:
 		return src, fmt.Errorf("the data is not a copy of the database at %s; remove this standby and add a new one: %w", address, forestall.ErrRefused)
 	}

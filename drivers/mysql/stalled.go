@@ -34,8 +34,7 @@ func (s *server) resolveStall(ctx context.Context, st status, copyRequested bool
 	if st, err := s.status(ctx); err != nil || st.sync.stalledFor < patience || s.ref.Spec.Capabilities().Sync.Degrades {
 		return err
 	}
-	full, err := s.texts(ctx, "SELECT 1 FROM DUAL WHERE (SELECT COUNT(*) FROM information_schema.processlist) + 2 >= @@max_connections")
-	if len(full) == 0 && !copyRequested {
+	if full, err := s.connectionsUsedUp(ctx); !full && !copyRequested {
 		return err
 	}
 	s.warn("waiting commits keep a standby from connecting or being copied; disconnecting the clients, and rejecting writes until a synchronous standby connects")

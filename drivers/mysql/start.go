@@ -13,7 +13,6 @@ import (
 	"github.com/forestall/forestall/drivers/internal/dbserver"
 	"github.com/forestall/forestall/drivers/internal/prereq"
 	"github.com/forestall/forestall/drivers/owned"
-	"github.com/forestall/forestall/internal/db/mysqllogin"
 	"github.com/forestall/forestall/internal/host/procset"
 )
 
@@ -53,8 +52,6 @@ func (s *server) wantedPort() int {
 	return s.spec.Port
 }
 
-func (s *server) start(ctx context.Context) error { return s.startWith(ctx) }
-
 // startWith starts the server, read-only and without replication, unless the driver has done so already.
 func (s *server) startWith(ctx context.Context, args ...string) error {
 	if s.isPrimary() {
@@ -69,7 +66,7 @@ func (s *server) startWith(ctx context.Context, args ...string) error {
 		}
 	}
 	if err := inOrder(ctx, s.checkProduct, s.kill, s.layOut, s.prepareStart); err != nil {
-		return err
+		return hostFault(err)
 	}
 	if !s.temporary {
 		args = append(args, "--skip-networking=0")
@@ -78,10 +75,13 @@ func (s *server) startWith(ctx context.Context, args ...string) error {
 	if cmd.Cancel = nil; s.r.Adopted == nil { // a starting server deletes the temporary tables of any other that shares the directory
 		cmd.Env = append(cmd.Env, "TMPDIR="+s.dir.At("run", "tmp"))
 	}
+	logged := s.followLog()
 	if _, err := s.watch.Launch(s.ref.Resource, s.dir, cmd); err != nil {
-		return err
+		return hostFault(err)
 	}
-	if _, err := s.awaitLogin(ctx); err != nil {
+	if _, err := s.awaitLogin(ctx); errors.Is(err, errExited) {
+		return exitCause(logged(), err)
+	} else if err != nil {
 		return err
 	}
 	return s.enforceRole(ctx)
@@ -124,8 +124,8 @@ func (s *server) awaitLogin(ctx context.Context) (closed bool, _ error) {
 		switch {
 		case p == nil:
 			return false, errExited
-		case mysqllogin.Code(err) == mysqllogin.AccessDenied:
-			return false, err
+		case isAccountError(err):
+			return false, misconfigured(err)
 		}
 		if q, ok := procset.Look(p.PID); ok {
 			load.Note(q)

@@ -28,6 +28,7 @@ type status struct {
 	applied   binlog.Set // on a primary, also the commits in progress
 	received  binlog.Set // applied, and the complete transactions in the relay log
 	errant    binlog.Set // written on a standby; in neither of the other sets
+	lacks     binlog.Set // see record.Lacks
 	sync      syncStatus // only on the primary
 }
 
@@ -125,6 +126,7 @@ func (s *server) status(ctx context.Context) (st status, err error) {
 	}
 	st.errant = st.applied.From(st.server["identity"]).Minus(s.r.Own)
 	st.applied, st.received = st.applied.Minus(st.errant), st.received.Minus(st.errant)
+	st.lacks = s.r.Lacks.Minus(st.received)
 	if s.r.MariaDB && !st.tracksRelayLog() {
 		relayed, err := s.scanRelayLog(ctx)
 		st.received = st.received.Union(relayed)

@@ -1,0 +1,91 @@
+package mysql
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/forestall/forestall/drivers/owned"
+	"github.com/forestall/forestall/internal/db/mysqllogin"
+)
+
+// Standbys, agents and probes share max_connections with the clients. This file keeps a connection
+// pool from locking them out of the primary.
+
+// reservedConnections is how many connections one account must leave to the others.
+const reservedConnections = 16
+
+// defaultUserLimit is max_user_connections for the default max_connections. MariaDB can change the
+// limit only if it has started with one.
+const defaultUserLimit = 151 - reservedConnections
+
+// reserveConnections makes max_user_connections follow max_connections, unless an operator has set it.
+func (s *server) reserveConnections(ctx context.Context) error {
+	if len(s.r.Shared.UserLimits) == 0 || s.inSpec("max_user_connections") {
+		return nil
+	}
+	rows, err := s.query(ctx, "SELECT @@max_connections AS total, @@global.max_user_connections AS each_user")
+	if err != nil {
+		return err
+	}
+	total, current := rows[0].Int("total"), rows[0].Int("each_user")
+	want := max(total-reservedConnections, reservedConnections) // the limit also applies to Forestall's accounts
+	if current == want || current != defaultUserLimit && !slices.Contains(s.r.Shared.UserLimits, current) {
+		return nil
+	}
+	if err := s.change(func(r *record) { r.Shared.UserLimits = []int64{current, want} }); err != nil {
+		return err
+	}
+	return s.setGlobal(ctx, "max_user_connections", strconv.FormatInt(want, 10))
+}
+
+// connectionsUsedUp reports whether a standby would find too few free connections.
+func (s *server) connectionsUsedUp(ctx context.Context) (bool, error) {
+	full, err := s.texts(ctx, "SELECT 1 FROM DUAL WHERE (SELECT COUNT(*) FROM information_schema.processlist) + 2 >= @@max_connections")
+	return len(full) > 0, err
+}
+
+// admitWithin covers several attempts of a standby to connect.
+const admitWithin = 3 * time.Second
+
+// admitStandby frees connections on a primary that is read-only for lack of a synchronous standby. Pools
+// reconnect at once, so it disconnects the newer half of the clients repeatedly. It returns the latest status.
+func (s *server) admitStandby(ctx context.Context) (status, error) {
+	var crowded bool
+	for began := time.Now(); ; {
+		st, err := s.status(ctx)
+		if err != nil || !st.server.On("read_only") || !st.sync.lacksStandbys() || st.sync.waiting() || time.Since(began) > admitWithin {
+			return st, err
+		}
+		full, err := s.connectionsUsedUp(ctx)
+		if crowded = crowded || full; !crowded && time.Since(began) > admitWithin/6 {
+			return st, err
+		}
+		if full {
+			var clients []mysqllogin.Row
+			clients, err = s.sessions(ctx, func(row mysqllogin.Row) bool { return isClient(row) && row["user"] != "unauthenticated user" })
+			slices.SortFunc(clients, func(a, b mysqllogin.Row) int { return cmp.Compare(a.Int("id"), b.Int("id")) })
+			err = cmp.Or(err, s.disconnect(ctx, clients[len(clients)/2:]))
+		}
+		if err = cmp.Or(err, owned.Sleep(ctx, 10*time.Millisecond)); err != nil {
+			return st, err
+		}
+	}
+}
+
+// whenAdmitted repeats a login while the source has no free connection, until its agent has
+// had time to free some.
+func whenAdmitted(ctx context.Context, login func() error) error {
+	began := time.Now()
+	return poll(ctx, func() (bool, error) {
+		if err := login(); mysqllogin.Code(err) != mysqllogin.TooManyConnections || time.Since(began) > connectionPatience {
+			return true, err
+		}
+		return false, nil
+	})
+}
+
+// connectionPatience is how long a rejoin waits for a source that rejects its connections.
+const connectionPatience = 20 * time.Second
