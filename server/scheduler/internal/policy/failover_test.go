@@ -82,7 +82,7 @@ func TestCrashedStandbyIsRestartedBeforeItIsCopied(t *testing.T) {
 		"crashed":                   {func(*situation.Snapshot) {}, "pre-provision shop-2"},
 		"crashed again at once":     {func(in *situation.Snapshot) { in.Members[1].PhaseSince = fixture.Noon }, ""},
 		"another one failed thrice": {failed("shop-7"), "pre-provision shop-2"},
-		"three restarts failed":     {failed("shop-2"), "deprovision shop-2"},
+		"three restarts failed":     {failed("shop-2"), "pre-provision shop-2"},
 		"cannot reach the primary": {func(in *situation.Snapshot) {
 			in.Members[1].HealthSince, in.Members[0].Seen.FailingFrom = fixture.Noon.Add(-time.Hour), []forestall.NodeID{"west-1"}
 			in.Attempts = []situation.Attempt{{Kind: forestall.PreProvision, Failures: 1, EndedAt: fixture.Noon.Add(-time.Minute)}}

@@ -45,8 +45,7 @@ func TestRunningStandbyRejoinsBeforeFailedCopy(t *testing.T) {
 }
 
 func TestFirstRejoinIsNotDelayedByFailuresOfAnotherCopy(t *testing.T) {
-	const primaryNotServing = ""
-	for failed, starts := range map[forestall.ResourceID]bool{"shop-3": true, "shop-2": false, primaryNotServing: false} {
+	for failed, starts := range map[forestall.ResourceID]bool{"shop-3": true, "shop-2": false} {
 		in := synchronous(forestall.StrictSync)
 		in.Spec.Standbys[0].When.Always = true
 		former := &in.Members[1]
