@@ -173,6 +173,7 @@ var enumValues = map[reflect.Type]string{
 	reflect.TypeFor[forestall.RemedyResult]():   string(forestall.RemedyCured),
 	reflect.TypeFor[Trigger]():                  string(TriggerFail),
 	reflect.TypeFor[forestall.ReasonCode]():     string(forestall.ReasonWithdrawn),
+	reflect.TypeFor[forestall.RepairCause]():    string(forestall.RepairHost),
 	reflect.TypeFor[Proof]():                    string(ProofLease),
 	reflect.TypeFor[HostState]():                string(HostRequested),
 	reflect.TypeFor[MoveState]():                string(MoveRunning),
