@@ -1,4 +1,4 @@
-// Package corpus maintains a permanent archive of encoded commands, snapshots, agent
+// Package corpus maintains an archive of each release's encoded commands, snapshots, agent
 // messages and epoch files. Each format's tests check that all archived samples still
 // decode to the same values. This package checks that the current encoding is
 // archived. `make wire-corpus` adds it.
@@ -8,44 +8,42 @@ import (
 	"bytes"
 	"errors"
 	"flag"
-	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/forestall/forestall/internal/version"
 )
 
-var write = flag.Bool("write-corpus", false, "add the current encodings to testdata/corpus; existing files are never changed")
+var write = flag.Bool("write-corpus", false, "add the current encodings to testdata/corpus; the files of releases are never changed")
 
-// Keep checks that b equals one of NAME.bin, NAME.2.bin and so on in dir. Otherwise it
-// fails the test or, with -write-corpus, adds b as the next file.
+// Keep checks that b equals one of the samples of name in dir. Otherwise it fails the test or, with
+// -write-corpus, stores b as NAME.VERSION.bin. That replaces an earlier sample of the unreleased version.
 func Keep(t testing.TB, dir, name string, b []byte) {
 	t.Helper()
-	for n := 1; ; n++ {
-		path := filepath.Join(dir, name+".bin")
-		if n > 1 {
-			path = filepath.Join(dir, fmt.Sprintf("%s.%d.bin", name, n))
-		}
+	samples, err := filepath.Glob(filepath.Join(dir, name+".*bin"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, path := range samples {
 		had, err := os.ReadFile(path)
-		switch {
-		case err == nil && bytes.Equal(had, b):
-			return
-		case err == nil:
-			continue
-		case !errors.Is(err, fs.ErrNotExist):
+		if err != nil {
 			t.Fatal(err)
-		case !*write:
-			t.Errorf("the encoding of %s is not in the corpus. Check that the last release can read it (docs/adr/0176), then run: make wire-corpus", name)
+		}
+		if bytes.Equal(had, b) {
 			return
 		}
-		if err := os.MkdirAll(dir, 0o755); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(path, b, 0o644); err != nil {
-			t.Fatal(err)
-		}
+	}
+	next, _, unreleased := strings.Cut(version.String(), "-dev")
+	if !*write || !unreleased {
+		t.Errorf("the encoding of %s is not in the corpus. Check that the last release can read it (docs/adr/0176), then run: make wire-corpus", name)
 		return
+	}
+	path := filepath.Join(dir, name+"."+next)
+	if err := errors.Join(os.MkdirAll(dir, 0o755), os.RemoveAll(path+".meaning"), os.WriteFile(path+".bin", b, 0o644)); err != nil {
+		t.Fatal(err)
 	}
 }
 
