@@ -139,13 +139,13 @@ wire-corpus: ## Record this build's wire and storage formats for compatibility t
 RELEASES := $(shell cut -d ' ' -f 1 tools/releases.txt)
 FROM     ?= $(lastword $(RELEASES))
 .PHONY: compat release-data tags
-compat: build tools/node_modules/.stamp ## Check that the recorded APIs, names, specs and stored data of every release still work
+compat: build tools/node_modules/.stamp ## Check that the recorded APIs, names, specs, defaults and stored data of every release still work
 	go test -vet=off -tags grpcnotrace,smoke -count=1 ./test/compat
 	go test -vet=off ./internal/testkit/releasedata
 	go test -vet=off -run '^TestUpgrade' ./sim/bubble
 
-release-data: build tools/node_modules/.stamp ## Build release FROM (the latest), and record its interfaces, specs and stored files for compat
-	tools/with-release.sh $(FROM) go test -tags grpcnotrace,smoke -count=1 -p 1 -run '^TestRecord(Interfaces|Specs|ReleaseData)$$' ./test/compat ./test/smoke
+release-data: build tools/node_modules/.stamp ## Build release FROM (the latest), and record its interfaces, specs, defaults and stored files for compat
+	tools/with-release.sh $(FROM) go test -tags grpcnotrace,smoke -count=1 -p 1 -run '^TestRecord(Interfaces|Specs|Settings|ReleaseData)$$' ./test/compat ./test/smoke
 
 tags: ## Tag the commit of each release, so that programs and packages built there report its number
 	@while read -r version commit; do git rev-parse -q --verify v$$version >/dev/null || git tag v$$version $$commit; done <tools/releases.txt

@@ -145,11 +145,17 @@ func exportMovedTypes(t *testing.T, apidiff, current string, aliases []alias) (m
 // compare returns apidiff's reports about the fields and methods of the moved types. The root
 // package has moved as a whole, so all of its reports count, including the values of constants.
 func (m move) compare(t *testing.T, apidiff, releasedModule string) (reports []string) {
-	released := extractPackage(t, releasedModule, m.dir)
+	var released string
+	if target := m.aliases[0].targetDir; m.dir == "." || strings.Contains(target, "internal/") {
+		released = extractPackage(t, releasedModule, target) // it is recorded only if the release has the move too
+	}
+	if released == "" {
+		released = extractPackage(t, releasedModule, m.dir)
+	}
 	if released == "" {
 		return nil
 	}
-	for report := range strings.Lines(output(t, ".", apidiff, "-incompatible", released, m.exported)) {
+	for report := range strings.Lines(output(t, ".", apidiff, "-allow-internal", "-incompatible", released, m.exported)) {
 		subject := word.FindString(report)
 		if m.dir == "." || slices.ContainsFunc(m.aliases, func(a alias) bool { return a.name == subject || a.targetName == subject }) {
 			reports = append(reports, report)

@@ -18,7 +18,7 @@ const module = "github.com/forestall/forestall"
 var tolerated = []*regexp.Regexp{
 	// These constants identify the current version, so their values must change.
 	regexp.MustCompile(`^- \./server/scheduler\.Version: value changed `),
-	regexp.MustCompile(`^- \./server/fsm\.Newest: value changed `),
+	regexp.MustCompile(`^- \./server/fsm\.(Newest|Previous): value changed `),
 	regexp.MustCompile(`^- (\S*\.)?AgentFeatureVersion: value changed `),
 	// This constant is the wording of an error message.
 	regexp.MustCompile(`^- RedisNoSync: value changed `),
@@ -27,9 +27,14 @@ var tolerated = []*regexp.Regexp{
 	regexp.MustCompile(`^- \./api/forestallpb\.(ControlPlane|Enrollment|AgentLink|AgentPeer)(Client|Server)\.\w+: added$`),
 }
 
+func matchesAny(patterns []*regexp.Regexp, text string) bool {
+	return slices.ContainsFunc(patterns, func(r *regexp.Regexp) bool { return r.MatchString(text) })
+}
+
 const buf = "tools/node_modules/.bin/buf"
 
 func TestReleasedGoAPI(t *testing.T) {
+	t.Parallel()
 	current, apidiff := checkout(t), apidiffProgram(t)
 	exported := filepath.Join(t.TempDir(), goAPIFile)
 	output(t, current, apidiff, "-m", "-w", exported, module)
@@ -43,7 +48,7 @@ func TestReleasedGoAPI(t *testing.T) {
 		}
 		for _, report := range reports {
 			report = strings.TrimSpace(report)
-			if !onlyRenames(report, aliases) && !slices.ContainsFunc(tolerated, func(r *regexp.Regexp) bool { return r.MatchString(report) }) {
+			if !onlyRenames(report, aliases) && !matchesAny(tolerated, report) {
 				t.Errorf("incompatible change: %s", report)
 			}
 		}

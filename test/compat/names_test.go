@@ -8,6 +8,7 @@ import (
 	"go/parser"
 	"go/token"
 	"io/fs"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -208,6 +209,21 @@ func metrics(t *testing.T, root string) (names []string) {
 // and generated code.
 func inspect(t *testing.T, root string, visit func(file string, n ast.Node)) {
 	t.Helper()
+	if parsed[root] == nil {
+		parsed[root] = parseTree(t, root)
+	}
+	for _, path := range slices.Sorted(maps.Keys(parsed[root])) {
+		for n := range ast.Preorder(parsed[root][path]) {
+			visit(path, n)
+		}
+	}
+}
+
+// parsed caches the files of each tree by path. Parallel tests must not use it.
+var parsed = map[string]map[string]*ast.File{}
+
+func parseTree(t *testing.T, root string) map[string]*ast.File {
+	files := map[string]*ast.File{}
 	err := fs.WalkDir(os.DirFS(root), ".", func(path string, e fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
@@ -217,18 +233,11 @@ func inspect(t *testing.T, root string, visit func(file string, n ast.Node)) {
 		case !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") || strings.Contains(path, ".pb."):
 			return nil
 		}
-		file, err := parser.ParseFile(token.NewFileSet(), filepath.Join(root, path), nil, parser.SkipObjectResolution)
-		if err != nil {
-			return err
-		}
-		for n := range ast.Preorder(file) {
-			visit(path, n)
-		}
-		return nil
+		files[path], err = parser.ParseFile(token.NewFileSet(), filepath.Join(root, path), nil, parser.SkipObjectResolution)
+		return err
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
+	return files
 }
 
 // literal returns the value of a string literal, or "" for any other expression.

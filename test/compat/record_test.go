@@ -5,6 +5,8 @@ package compat
 import (
 	"archive/zip"
 	"bytes"
+	"compress/gzip"
+	"encoding/json"
 	"errors"
 	"io"
 	"os"
@@ -16,7 +18,7 @@ import (
 
 // The files that record one release, in testdata/VERSION.
 const (
-	goAPIFile    = "go-api.zip"        // apidiff's export data of the public packages
+	goAPIFile    = "go-api.zip"        // apidiff's export data, reduced by tools/apidiff/trim
 	protobufFile = "protobuf.binpb.gz" // a buf image
 	namesFile    = "names.txt"         // lines of KIND, a tab and a name
 )
@@ -53,13 +55,19 @@ func recordedNames(t *testing.T, record, kind string) (names []string) {
 	return names
 }
 
-// TestRecordInterfaces writes the record of the release that tools/with-release.sh has built.
-func TestRecordInterfaces(t *testing.T) {
-	released, version := os.Getenv("FORESTALL_RELEASE"), os.Getenv("FORESTALL_RELEASE_VERSION")
-	if released == "" {
+// releaseToRecord returns the release that tools/with-release.sh has built, and the directory of its record.
+func releaseToRecord(t *testing.T) (released, record string) {
+	if released = os.Getenv("FORESTALL_RELEASE"); released == "" {
 		t.Skip("writes test data: run make release-data")
 	}
-	record := filepath.Join(checkout(t), "test/compat/testdata", version)
+	record = filepath.Join(checkout(t), "test/compat/testdata", os.Getenv("FORESTALL_RELEASE_VERSION"))
+	check(t, os.MkdirAll(record, 0o755))
+	return released, record
+}
+
+// TestRecordInterfaces records the release's names, Go API and protobuf definitions.
+func TestRecordInterfaces(t *testing.T) {
+	released, record := releaseToRecord(t)
 	var lines []string
 	for _, kind := range nameKinds {
 		for _, name := range kind.list(t, released) {
@@ -67,42 +75,49 @@ func TestRecordInterfaces(t *testing.T) {
 		}
 	}
 	slices.Sort(lines)
+	check(t, os.WriteFile(filepath.Join(record, namesFile), []byte(strings.Join(slices.Compact(lines), "")), 0o644))
 	exported := filepath.Join(t.TempDir(), goAPIFile)
 	output(t, released, apidiffProgram(t), "-m", "-w", exported, module)
-	if err := errors.Join(
-		os.MkdirAll(record, 0o755),
-		os.WriteFile(filepath.Join(record, namesFile), []byte(strings.Join(slices.Compact(lines), "")), 0o644),
-		copyPublicPackages(exported, filepath.Join(record, goAPIFile)),
-	); err != nil {
-		t.Fatal(err)
+	trim := []string{"run", "./trim", exported, filepath.Join(record, goAPIFile)}
+	for _, a := range exportedAliases(t, released) {
+		trim = append(trim, module+"/"+a.targetDir)
 	}
+	output(t, filepath.Join(checkout(t), "tools/apidiff"), "go", trim...)
 	output(t, released, filepath.Join(checkout(t), buf), "build", "--exclude-source-info", "-o", filepath.Join(record, protobufFile))
 }
 
 // TestRecordSpecs adds the specs that the release accepts to its record.
 func TestRecordSpecs(t *testing.T) {
-	released := os.Getenv("FORESTALL_RELEASE")
-	if released == "" {
-		t.Skip("writes test data: run make release-data")
-	}
-	recordSpecs(t, released, filepath.Join(checkout(t), "test/compat/testdata", os.Getenv("FORESTALL_RELEASE_VERSION")))
+	released, record := releaseToRecord(t)
+	recordSpecs(t, released, record)
 }
 
-// copyPublicPackages copies apidiff's archive of a module without the internal packages.
-func copyPublicPackages(from, to string) error {
-	archive, err := zip.OpenReader(from)
+// TestRecordSettings adds the release's effective settings and defaults to its record.
+func TestRecordSettings(t *testing.T) {
+	released, record := releaseToRecord(t)
+	recordSettings(t, released, record)
+	defaults, err := json.Marshal(declaredDefaults(t, released))
+	check(t, err)
+	writeCompressed(t, record, defaultsFile, defaults)
+}
+
+func readCompressed(t *testing.T, record, name string) []byte {
+	data, err := os.ReadFile(filepath.Join(record, name))
 	if err != nil {
-		return err
+		t.Fatalf("%v: run make release-data FROM=%s", err, filepath.Base(record))
 	}
-	defer archive.Close()
+	r, err := gzip.NewReader(bytes.NewReader(data))
+	check(t, err)
+	data, err = io.ReadAll(r)
+	check(t, err)
+	return data
+}
+
+func writeCompressed(t *testing.T, record, name string, data []byte) {
 	var b bytes.Buffer
-	w := zip.NewWriter(&b)
-	for _, f := range archive.File {
-		if !strings.Contains(f.Name, "/internal/") {
-			err = errors.Join(err, w.Copy(f))
-		}
-	}
-	return errors.Join(err, w.Close(), os.WriteFile(to, b.Bytes(), 0o644))
+	w, _ := gzip.NewWriterLevel(&b, gzip.BestCompression) // the level is valid
+	_, err := w.Write(data)
+	check(t, errors.Join(err, w.Close(), os.WriteFile(filepath.Join(record, name), b.Bytes(), 0o644)))
 }
 
 // extractPackage writes the package in dir from a module's archive to a file, in the form that

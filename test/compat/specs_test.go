@@ -3,12 +3,8 @@
 package compat
 
 import (
-	"bytes"
-	"compress/gzip"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"math/rand/v2"
 	"os"
@@ -30,13 +26,20 @@ var rejectedSince = map[string]*regexp.Regexp{
 }
 
 func TestReleasedSpecsStillValidate(t *testing.T) {
+	t.Parallel()
+	valid := map[string]bool{} // most specs are in several records
 	eachRelease(t, func(t *testing.T, record string) {
-		specs := recordedSpecs(t, record)
+		specs := strings.Split(string(readCompressed(t, record, specsFile)), "\n")
 		if len(specs) < 1000 {
 			t.Fatalf("the record has only %d specs", len(specs))
 		}
 		examples, tolerated := map[string]string{}, rejectedSince[filepath.Base(record)]
-		for spec, problems := range validate(t, checkout(t), specs) {
+		specs = slices.DeleteFunc(specs, func(spec string) bool { return valid[spec] })
+		rejected := validate(t, checkout(t), specs)
+		for _, spec := range specs {
+			valid[spec] = rejected[spec] == nil
+		}
+		for spec, problems := range rejected {
 			for _, problem := range problems {
 				if kind := fieldAndRemedy.ReplaceAllString(problem, "$1: $2"); tolerated == nil || !tolerated.MatchString(problem) {
 					if old, seen := examples[kind]; !seen || len(spec) < len(old) {
@@ -65,21 +68,6 @@ func TestReleasedSpecsWithLikelyMistakesGetWarnings(t *testing.T) {
 }
 
 var fieldAndRemedy = regexp.MustCompile(`^line \d+: ([^:]+): (?:.*: )?(\D{0,30}).*`)
-
-func recordedSpecs(t *testing.T, record string) []string {
-	data, err := os.ReadFile(filepath.Join(record, specsFile))
-	var r io.Reader
-	if err == nil {
-		r, err = gzip.NewReader(bytes.NewReader(data))
-	}
-	if err == nil {
-		data, err = io.ReadAll(r)
-	}
-	if err != nil {
-		t.Fatalf("%v: run make release-data FROM=%s", err, filepath.Base(record))
-	}
-	return strings.Split(string(data), "\n")
-}
 
 // validate runs forestall config validate of the tree in root, and returns the errors of each
 // spec that it rejects.
@@ -163,12 +151,7 @@ func recordSpecs(t *testing.T, released, record string) {
 		}
 		keep(specs)
 	}
-	var b bytes.Buffer
-	w, _ := gzip.NewWriterLevel(&b, gzip.BestCompression) // the level is valid
-	_, err := io.WriteString(w, strings.Join(slices.Compact(slices.Sorted(slices.Values(accepted))), "\n"))
-	if err := errors.Join(err, w.Close(), os.WriteFile(filepath.Join(record, specsFile), b.Bytes(), 0o644)); err != nil {
-		t.Fatal(err)
-	}
+	writeCompressed(t, record, specsFile, []byte(strings.Join(slices.Compact(slices.Sorted(slices.Values(accepted))), "\n")))
 }
 
 // schema is the part of a JSON schema that determines which values to try.
@@ -290,4 +273,5 @@ var baseSpecs = []flatSpec{
 	flat(group + `kind=vm driver=libvirt libvirt.adopt.node=n libvirt.adopt.domain=d libvirt.adopt.address=192.0.2.1 libvirt.storage=shared`),
 	flat(environment),
 	flat(environment + `provider.type=libvirt provider.libvirt.uri="qemu:///system" provider.libvirt.template=t provider.sizes.0.cpus=1 provider.sizes.0.memory=1GiB provider.sizes.0.name=s provider.sizes.0.hourly_cost=1`),
+	flat(group + standby + `kind=database driver=mysql mysql.password_file=/p listen.address="0.0.0.0:80" standbys.0.when.always=true`),
 }

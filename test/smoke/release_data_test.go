@@ -8,6 +8,7 @@ import (
 	"crypto/rand"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"maps"
 	"os"
 	"os/exec"
@@ -24,7 +25,7 @@ import (
 	"github.com/forestall/forestall/internal/testkit/releasedata"
 )
 
-// TestRecordReleaseData runs a release with PostgreSQL, Redis and a service, and archives the
+// TestRecordReleaseData runs a release with PostgreSQL, Redis, MariaDB and a service, and archives the
 // files that it stored for package releasedata. If the release supports federation, a second
 // datacenter and a cross-site group are added.
 func TestRecordReleaseData(t *testing.T) {
@@ -81,6 +82,11 @@ func TestRecordReleaseData(t *testing.T) {
 	}
 	awaitPair(t, north)
 	awaitPairIn(t, north, "cache", time.Minute)
+	if _, err := os.Stat(filepath.Join(release, "drivers/mysql")); err == nil {
+		_, err := north.Apply(t.Context(), fmt.Sprintf(mysqlPair, secret, port(t)))
+		check(err)
+		awaitPairIn(t, north, "orders", 5*time.Minute)
+	}
 	cli(north, "group", "switchover", "db", "--reason", "release data", "--yes")
 	awaitPair(t, north)
 	_, err := north.SetHold(t.Context(), &forestallpb.SetHoldRequest{Mode: "pause", Scope: "group", Name: "shop", Reason: "release data"})
@@ -135,6 +141,22 @@ func TestRecordReleaseData(t *testing.T) {
 		[]string{"-C", filepath.Join(release, "scoring/consolidate")}, models,
 	)...))
 }
+
+const mysqlPair = `schema: forestall.group/v1
+id: orders
+kind: database
+driver: mysql
+home: east
+mysql:
+  server: /usr/sbin/mariadbd
+  password_file: %s
+  settings: {innodb_buffer_pool_size: 32M, innodb_log_file_size: 16M}
+  sync: 1
+listen: {address: %q, nodes: [c1]}
+standbys:
+  - {environment: west, when: {always: true}}
+policy: {autonomy: auto}
+`
 
 // rebuildWithFrequentSnapshots makes a release's server take a Raft snapshot after 16 entries
 // instead of 8,192, so that a small data directory has one.
