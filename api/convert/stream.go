@@ -257,7 +257,7 @@ func Task(t forestall.Task) *forestallpb.Task {
 		Id: string(t.ID), Node: string(t.Node), Verb: string(t.Verb), Group: string(t.Group), Resource: string(t.Resource), Epoch: t.Epoch,
 		Spec: t.Spec, Tier: string(t.Tier), Source: t.Source, Role: string(t.Role), Timeout: Duration(t.Timeout),
 		How: string(t.How), MinPosition: position(t.MinPosition), Sync: synchrony(t.Sync), Glass: t.Glass, From: t.From, Ask: t.Ask, Vm: vmTask(t.VM), Signal: t.Signal,
-		Target: RestoreTarget(t.Target), LogQuery: t.LogQuery, DiscardData: t.DiscardData, KeptId: t.KeptID,
+		Target: RestoreTarget(t.Target), LogQuery: t.LogQuery, UnseenRestarts: t.UnseenRestarts, DiscardData: t.DiscardData, KeptId: t.KeptID,
 	}
 }
 
@@ -269,7 +269,7 @@ func FromTask(t *forestallpb.Task) forestall.Task {
 		Spec: json.RawMessage(t.GetSpec()), Tier: forestall.Tier(t.GetTier()), Source: t.GetSource(), Role: forestall.Role(t.GetRole()),
 		Timeout: FromDuration(t.GetTimeout()), How: forestall.FenceMethod(t.GetHow()), MinPosition: fromPosition(t.GetMinPosition()),
 		Sync: fromSynchrony(t.GetSync()), Glass: t.GetGlass(), From: t.GetFrom(), Ask: t.GetAsk(), VM: fromVMTask(t.GetVm()), Signal: t.GetSignal(),
-		Target: FromRestoreTarget(t.GetTarget()), LogQuery: t.GetLogQuery(), DiscardData: t.GetDiscardData(), KeptID: t.GetKeptId(),
+		Target: FromRestoreTarget(t.GetTarget()), LogQuery: t.GetLogQuery(), UnseenRestarts: t.GetUnseenRestarts(), DiscardData: t.GetDiscardData(), KeptID: t.GetKeptId(),
 	}
 }
 

@@ -73,6 +73,9 @@ type Task struct {
 	Target *RestoreTarget `json:"target,omitempty"`
 	// LogQuery is the JSON argument of VerbReadLogs.
 	LogQuery string `json:"log_query,omitempty"`
+	// UnseenRestarts is how often the primary may have been restarted since the resource of an
+	// activation last replicated from it.
+	UnseenRestarts uint32 `json:"unseen_restarts,omitempty"`
 	// DiscardData permits VerbDeprovision to delete the data. Otherwise the agent keeps any files.
 	DiscardData bool `json:"discard_data,omitempty"`
 	// KeptID is the argument of VerbDiscardKept.

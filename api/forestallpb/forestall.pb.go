@@ -8376,32 +8376,33 @@ func (x *AssignedResource) GetRestartWithoutServers() bool {
 }
 
 type Task struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Node          string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
-	Verb          string                 `protobuf:"bytes,3,opt,name=verb,proto3" json:"verb,omitempty"`
-	Group         string                 `protobuf:"bytes,4,opt,name=group,proto3" json:"group,omitempty"`
-	Resource      string                 `protobuf:"bytes,5,opt,name=resource,proto3" json:"resource,omitempty"`
-	Epoch         uint64                 `protobuf:"varint,6,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	Spec          []byte                 `protobuf:"bytes,7,opt,name=spec,proto3" json:"spec,omitempty"` // GroupSpec, JSON
-	Tier          string                 `protobuf:"bytes,8,opt,name=tier,proto3" json:"tier,omitempty"`
-	Source        string                 `protobuf:"bytes,9,opt,name=source,proto3" json:"source,omitempty"`
-	Role          string                 `protobuf:"bytes,10,opt,name=role,proto3" json:"role,omitempty"`
-	Timeout       *durationpb.Duration   `protobuf:"bytes,11,opt,name=timeout,proto3" json:"timeout,omitempty"`
-	How           string                 `protobuf:"bytes,12,opt,name=how,proto3" json:"how,omitempty"`
-	MinPosition   *Position              `protobuf:"bytes,13,opt,name=min_position,json=minPosition,proto3" json:"min_position,omitempty"`
-	Sync          *Synchrony             `protobuf:"bytes,14,opt,name=sync,proto3" json:"sync,omitempty"`
-	Glass         string                 `protobuf:"bytes,15,opt,name=glass,proto3" json:"glass,omitempty"` // ID of the break-glass promotion that this task resolves
-	From          string                 `protobuf:"bytes,16,opt,name=from,proto3" json:"from,omitempty"`   // a standby to copy from
-	Ask           string                 `protobuf:"bytes,17,opt,name=ask,proto3" json:"ask,omitempty"`     // URL
-	Vm            *VMTask                `protobuf:"bytes,180,opt,name=vm,proto3" json:"vm,omitempty"`
-	Signal        string                 `protobuf:"bytes,250,opt,name=signal,proto3" json:"signal,omitempty"` // selects a remedy command
-	Target        *RestoreTarget         `protobuf:"bytes,360,opt,name=target,proto3" json:"target,omitempty"`
-	LogQuery      string                 `protobuf:"bytes,420,opt,name=log_query,json=logQuery,proto3" json:"log_query,omitempty"`           // argument of read-logs, JSON
-	DiscardData   bool                   `protobuf:"varint,810,opt,name=discard_data,json=discardData,proto3" json:"discard_data,omitempty"` // deprovision may delete the data
-	KeptId        string                 `protobuf:"bytes,811,opt,name=kept_id,json=keptId,proto3" json:"kept_id,omitempty"`                 // argument of discard-kept
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Id             string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Node           string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
+	Verb           string                 `protobuf:"bytes,3,opt,name=verb,proto3" json:"verb,omitempty"`
+	Group          string                 `protobuf:"bytes,4,opt,name=group,proto3" json:"group,omitempty"`
+	Resource       string                 `protobuf:"bytes,5,opt,name=resource,proto3" json:"resource,omitempty"`
+	Epoch          uint64                 `protobuf:"varint,6,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	Spec           []byte                 `protobuf:"bytes,7,opt,name=spec,proto3" json:"spec,omitempty"` // GroupSpec, JSON
+	Tier           string                 `protobuf:"bytes,8,opt,name=tier,proto3" json:"tier,omitempty"`
+	Source         string                 `protobuf:"bytes,9,opt,name=source,proto3" json:"source,omitempty"`
+	Role           string                 `protobuf:"bytes,10,opt,name=role,proto3" json:"role,omitempty"`
+	Timeout        *durationpb.Duration   `protobuf:"bytes,11,opt,name=timeout,proto3" json:"timeout,omitempty"`
+	How            string                 `protobuf:"bytes,12,opt,name=how,proto3" json:"how,omitempty"`
+	MinPosition    *Position              `protobuf:"bytes,13,opt,name=min_position,json=minPosition,proto3" json:"min_position,omitempty"`
+	Sync           *Synchrony             `protobuf:"bytes,14,opt,name=sync,proto3" json:"sync,omitempty"`
+	Glass          string                 `protobuf:"bytes,15,opt,name=glass,proto3" json:"glass,omitempty"` // ID of the break-glass promotion that this task resolves
+	From           string                 `protobuf:"bytes,16,opt,name=from,proto3" json:"from,omitempty"`   // a standby to copy from
+	Ask            string                 `protobuf:"bytes,17,opt,name=ask,proto3" json:"ask,omitempty"`     // URL
+	Vm             *VMTask                `protobuf:"bytes,180,opt,name=vm,proto3" json:"vm,omitempty"`
+	Signal         string                 `protobuf:"bytes,250,opt,name=signal,proto3" json:"signal,omitempty"` // selects a remedy command
+	Target         *RestoreTarget         `protobuf:"bytes,360,opt,name=target,proto3" json:"target,omitempty"`
+	LogQuery       string                 `protobuf:"bytes,420,opt,name=log_query,json=logQuery,proto3" json:"log_query,omitempty"`                    // argument of read-logs, JSON
+	UnseenRestarts uint32                 `protobuf:"varint,790,opt,name=unseen_restarts,json=unseenRestarts,proto3" json:"unseen_restarts,omitempty"` // restarts of the primary that the activated resource may have missed
+	DiscardData    bool                   `protobuf:"varint,810,opt,name=discard_data,json=discardData,proto3" json:"discard_data,omitempty"`          // deprovision may delete the data
+	KeptId         string                 `protobuf:"bytes,811,opt,name=kept_id,json=keptId,proto3" json:"kept_id,omitempty"`                          // argument of discard-kept
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Task) Reset() {
@@ -8579,6 +8580,13 @@ func (x *Task) GetLogQuery() string {
 		return x.LogQuery
 	}
 	return ""
+}
+
+func (x *Task) GetUnseenRestarts() uint32 {
+	if x != nil {
+		return x.UnseenRestarts
+	}
+	return 0
 }
 
 func (x *Task) GetDiscardData() bool {
@@ -10572,7 +10580,7 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\bresource\x18\x01 \x01(\v2\x16.forestall.v1.ResourceR\bresource\x12\x12\n" +
 	"\x04spec\x18\x02 \x01(\fR\x04spec\x12\x10\n" +
 	"\x03own\x18\x03 \x01(\bR\x03own\x126\n" +
-	"\x17restart_without_servers\x18\x04 \x01(\bR\x15restartWithoutServers\"\x97\x05\n" +
+	"\x17restart_without_servers\x18\x04 \x01(\bR\x15restartWithoutServers\"\xc1\x05\n" +
 	"\x04Task\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x12\n" +
@@ -10595,7 +10603,8 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x02vm\x18\xb4\x01 \x01(\v2\x14.forestall.v1.VMTaskR\x02vm\x12\x17\n" +
 	"\x06signal\x18\xfa\x01 \x01(\tR\x06signal\x124\n" +
 	"\x06target\x18\xe8\x02 \x01(\v2\x1b.forestall.v1.RestoreTargetR\x06target\x12\x1c\n" +
-	"\tlog_query\x18\xa4\x03 \x01(\tR\blogQuery\x12\"\n" +
+	"\tlog_query\x18\xa4\x03 \x01(\tR\blogQuery\x12(\n" +
+	"\x0funseen_restarts\x18\x96\x06 \x01(\rR\x0eunseenRestarts\x12\"\n" +
 	"\fdiscard_data\x18\xaa\x06 \x01(\bR\vdiscardData\x12\x18\n" +
 	"\akept_id\x18\xab\x06 \x01(\tR\x06keptId\"\xac\x04\n" +
 	"\tReportAck\x12\x10\n" +

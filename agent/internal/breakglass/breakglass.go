@@ -201,6 +201,7 @@ func (p *Promoter) activate(ctx context.Context, as assignment.Assigned, b fores
 	t := forestall.Task{
 		Node: p.Node, Group: as.Resource.Group, Resource: b.Resource, Epoch: b.Epoch, Spec: spec, Tier: as.Resource.Tier,
 		Role: forestall.RoleWriter, Sync: &forestall.SyncSet{}, Glass: b.ID, Timeout: forestall.Duration(activateTimeout),
+		UnseenRestarts: 32, // a margin, because no server can report what this node has missed
 	}
 	verbs := []forestall.TaskVerb{forestall.VerbBreakGlass}
 	if as.Spec.Capabilities().Synchronous { // the other standbys may be lost permanently
