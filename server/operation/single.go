@@ -428,6 +428,7 @@ func (r run) completePromotion(verb string) Step {
 // promotion fails, the destination is retried or fenced, because it may have begun to write.
 func (r run) awaitPromotion() Step {
 	t := r.task(forestall.VerbActivate, r.dst, r.activationLimit())
+	t.UnseenRestarts = r.unseenRestarts()
 	if r.op.Kind == forestall.Failover && r.spec.Capabilities().Synchronous && r.dst.ID != r.src.ID && r.acknowledgedFence() {
 		t.Source = r.src.Address // the standby first fetches the log that it has not received
 	}
