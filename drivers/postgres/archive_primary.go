@@ -44,8 +44,9 @@ type archiveWatch struct {
 	backups  forestall.BackupState  // the result of the last repository check
 
 	// Only the job uses these fields.
-	failures map[string]int // how often each file was queued in vain
-	checked  repositoryCheck
+	failures   map[string]int // how often each file was queued in vain
+	checked    repositoryCheck
+	filledFrom uint32 // the lowest skipped timeline that was archived, or 0
 }
 
 // backupState returns the latest results for the primary in p, or nil. It does no I/O.
@@ -136,7 +137,7 @@ func (j *archiveJob) observe(ctx context.Context, c *pgx.Conn) (*forestall.Backu
 		j.next = min(j.next, n)
 	}
 	waiting := slices.DeleteFunc(all, j.p.requeued)
-	s := &forestall.BackupState{Unarchived: len(waiting) + len(j.inherited())}
+	s := &forestall.BackupState{Unarchived: len(waiting) + len(j.inherited()) + len(j.skipped())}
 	if archived != nil {
 		s.LastArchived = archived.UTC()
 	}
@@ -180,7 +181,7 @@ func (j archiveJob) run(ctx context.Context) {
 	defer j.busy.Store(false)
 	ctx, cancel := context.WithTimeout(ctx, archiveJobTimeout)
 	defer cancel()
-	if err := errors.Join(j.skipRejectedPartial(), j.archiveInherited(ctx)); err != nil && j.server.Alive() {
+	if err := errors.Join(j.skipRejectedPartial(), j.archiveInherited(ctx), j.archiveSkipped(ctx)); err != nil && j.server.Alive() {
 		j.d.cfg.Log.Warn("cannot archive the WAL of the former primary yet", "group", j.ref.Group, "resource", j.ref.Resource, "err", err)
 	}
 	if j.ref.Spec.Postgres.PgBackRest != nil && j.server.Alive() {

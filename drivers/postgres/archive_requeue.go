@@ -106,14 +106,14 @@ func (j archiveJob) archiverFailures(ctx context.Context) (count int64, last str
 }
 
 // alreadyCopied reports whether a directory that archive_command names has the file. Such commands
-// usually refuse to overwrite one. A compressed file is not compared.
+// usually refuse to overwrite one. A compressed file is not compared, nor is a skipped timeline's empty one.
 func (p resourceDir) alreadyCopied(a owned.Account, command, name string) (found bool) {
 	err := prereq.AsAccount(a, func() error {
 		for _, dir := range commandPaths(command) {
 			path := filepath.Join(dir, name)
 			if archived, err := os.ReadFile(path); err == nil {
 				own, err := readInside(filepath.Join(p.Data(), "pg_wal"), name)
-				found = found || err != nil || bytes.Equal(archived, own)
+				found = found || err != nil || len(own) == 0 || bytes.Equal(archived, own)
 			}
 			found = found || slices.ContainsFunc([]string{".gz", ".bz2", ".xz", ".lz4", ".zst"}, func(suffix string) bool {
 				_, err := os.Stat(path + suffix)

@@ -35,6 +35,8 @@ type archiveMark struct {
 	GapFound time.Time `json:"gap_found,omitzero"`
 	// NewestTimeline is the highest timeline in the archive, if the primary has not reached it.
 	NewestTimeline uint32 `json:"newest_timeline,omitempty"`
+	// Skipped is the first skipped timeline whose history file may not be archived, or 0.
+	Skipped uint32 `json:"skipped,omitempty"`
 }
 
 // parseArchiveMark returns the zero mark for a missing or corrupt file.
@@ -51,7 +53,7 @@ func (p resourceDir) archiveMark() archiveMark {
 }
 
 func (p resourceDir) setArchiveMark(a owned.Account, m archiveMark) error {
-	if was := p.archiveMark(); was.Next == m.Next && was.Gap == m.Gap && was.NewestTimeline == m.NewestTimeline {
+	if was := p.archiveMark(); was.Next == m.Next && was.Gap == m.Gap && was.NewestTimeline == m.NewestTimeline && was.Skipped == m.Skipped {
 		return nil
 	}
 	b, err := json.Marshal(m)

@@ -41,6 +41,12 @@ func restoreCommand(s forestall.PgBackRestSpec, liveWAL string) string {
 	return get + " || cp " + commandWords(liveWAL) + "/%f %p 2>/dev/null || get"
 }
 
+// orSkippedHistory extends a restore_command, so that it finds a history file for each number between
+// two timelines. The recovery then takes none of them, even if the archive lacks one.
+func orSkippedHistory(after, before uint32) string {
+	return fmt.Sprintf(` || { f=%%f; [ "${f#????????}" = .history ] && n=$((0x${f%%%%.history})) && [ $n -gt %d ] && [ $n -lt %d ] && : > %%p; }`, after, before)
+}
+
 // wrapperScript passes the server's location in the environment, where pgBackRest ignores the
 // options that a command does not take.
 const wrapperScript = `#!/bin/sh

@@ -97,6 +97,9 @@ func (d *Driver) awaitCatchUp(ctx context.Context, ref drivers.Ref, p resourceDi
 		}
 		ref.Report(95, fmt.Sprintf("catching up: %s behind %s (%s)", s.data.LagBytes, r.Source, orNone(s.status)))
 		if err := owned.Sleep(ctx, 10*time.Millisecond); err != nil {
+			if s.data.Source != "" || !s.idle { // the log may still have errors from before
+				err = drivers.Because(forestall.RepairSlow, "", err)
+			}
 			return s, fmt.Errorf("the standby did not catch up with %s (%s; server log: %s): %w", r.Source, orNone(s.status), p.logSummary(), err)
 		}
 	}

@@ -74,7 +74,8 @@ func connectRemote(ctx context.Context, ref drivers.Ref, address string, replica
 	if ref.Spec.Postgres.TLS == forestall.TLSIssued {
 		login.SSLMode, login.CAFile = "verify-full", dirOf(ref).workload().CAFile()
 	}
-	return fresh.Open(ctx, login, address, string(ref.Resource), settings)
+	c, err := fresh.Open(ctx, login, address, string(ref.Resource), settings)
+	return c, sourceFault(err)
 }
 
 func split(address string) (string, uint16, error) {
@@ -137,6 +138,7 @@ func querySource(ctx context.Context, ref drivers.Ref) (sourceInfo, error) {
 	if err != nil {
 		return o, err
 	}
+	o.replaced = lastReplaced(string(file[1]))
 	o.history, err = parseHistory(string(file[1]))
 	return o, err
 }
@@ -157,7 +159,7 @@ func openSource(ctx context.Context, ref drivers.Ref) (o sourceInfo, c *pgx.Conn
 func replicationCommand(ctx context.Context, c *pgx.Conn, command string) ([][]byte, error) {
 	results, err := c.PgConn().Exec(ctx, command).ReadAll()
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", command, err)
+		return nil, fmt.Errorf("%s: %w", command, sourceFault(err))
 	}
 	if len(results) != 1 || len(results[0].Rows) != 1 || len(results[0].Rows[0]) < 2 {
 		return nil, fmt.Errorf("unexpected response to %s", command)
@@ -178,11 +180,11 @@ func makeSlot(ctx context.Context, ref drivers.Ref) error {
 func makeSlotOn(ctx context.Context, c *pgx.Conn, name string) error {
 	// Drop a slot that was invalidated because it exceeded max_slot_wal_keep_size.
 	if _, err := c.Exec(ctx, "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = $1 AND wal_status = 'lost'", name); err != nil {
-		return fmt.Errorf("create replication slot %s: %w", name, err)
+		return fmt.Errorf("create replication slot %s: %w", name, sourceFault(err))
 	}
 	_, err := c.Exec(ctx, "SELECT pg_create_physical_replication_slot($1::name, true) WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $1)", name)
 	if err != nil {
-		return fmt.Errorf("create replication slot %s: %w", name, err)
+		return fmt.Errorf("create replication slot %s: %w", name, sourceFault(err))
 	}
 	return nil
 }

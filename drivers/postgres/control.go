@@ -6,6 +6,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"hash/crc32"
+	"io/fs"
 	"os/exec"
 	"slices"
 	"strconv"
@@ -97,6 +99,22 @@ func (p resourceDir) controlHeader() (system []byte, shutDown bool, err error) {
 	}
 	state := binary.NativeEndian.Uint32(b[stateAt:])
 	return b[:8], state == shutDownAsPrimary || state == shutDownInRecovery, nil
+}
+
+// controlIsDamaged reports whether pg_control is missing, or fails its checksum. The checksum follows
+// the fields, whose length depends on the version.
+func (p resourceDir) controlIsDamaged() bool {
+	const longest = 512
+	b, err := readInside(p.Data(), controlFile)
+	if err != nil {
+		return errors.Is(err, fs.ErrNotExist)
+	}
+	for at := 8; at+4 <= min(len(b), longest); at += 4 {
+		if crc32.Checksum(b[:at], castagnoli) == binary.NativeEndian.Uint32(b[at:]) {
+			return false
+		}
+	}
+	return true
 }
 
 // endOfWAL returns the position that recovery reaches with the WAL on disk. It reads

@@ -25,13 +25,10 @@ func exceedsMaxLag(ref drivers.Ref, s serverStatus) bool {
 	return !ref.Spec.Delayed() && s.data.LagBytes > ref.Spec.Postgres.MaxLag
 }
 
-// dropDivergedWAL discards the WAL that a delayed standby has received beyond the point at which
+// dropDivergedWAL discards the WAL that a stopped delayed standby has received beyond the point at which
 // the source's history left its timeline. Unlike pg_rewind, that keeps the delay. It reports false
 // if the standby has already replayed some of that WAL.
 func (d *Driver) dropDivergedWAL(ctx context.Context, ref drivers.Ref, p resourceDir, timeline uint32, diverged uint64) (bool, error) {
-	if err := d.stop(ctx, p, grace(ctx, ref)); err != nil {
-		return false, err
-	}
 	c, err := d.control(ctx, ref, p)
 	if err != nil || !c.Recovered.Known() || c.Recovered.Offset > diverged || c.Checkpoint.Offset >= diverged {
 		return false, err

@@ -17,8 +17,11 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/internal/dispose"
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/db/pglogin"
 	"github.com/forestall/forestall/internal/host/procset"
@@ -34,12 +37,12 @@ type Driver struct {
 	cfg    Config
 	gate   string                          // the recovery_end_command
 	initdb func(*exec.Cmd) (string, error) // runs the initdb command
+	statfs func(string, *unix.Statfs_t) error
 	watch  owned.Watch
 	pool   connPool
 
-	archiverTimeout     time.Duration
-	repositoryEvery     time.Duration
-	timelineLookupLimit time.Duration
+	archiverTimeout time.Duration
+	repositoryEvery time.Duration
 
 	logins      pglogin.Opener
 	versions    memo[string, int]    // by the fileStamp of the postgres binary
@@ -58,7 +61,7 @@ type Driver struct {
 
 // New returns a PostgreSQL driver.
 func New(cfg Config) *Driver {
-	return &Driver{cfg: cfg, gate: gate, initdb: run, archiverTimeout: archiverTimeout, repositoryEvery: repositoryEvery, timelineLookupLimit: timelineLookupLimit}
+	return &Driver{cfg: cfg, gate: gate, initdb: run, statfs: unix.Statfs, archiverTimeout: archiverTimeout, repositoryEvery: repositoryEvery}
 }
 
 // Describe implements drivers.Driver. The driver supports fencing. Monitor reports a
@@ -351,9 +354,14 @@ func (d *Driver) remove(ctx context.Context, ref drivers.Ref) (note string, err 
 		}
 		note += fmt.Sprintf("; the adopted data remains in %s and is read-only until %s is removed", r.Adopted.Data, standbySignal)
 	}
-	paths := []string{p.copy(), p.Drill().String(), p.Run(), p.Conf(), p.Log()}
-	if err := discardData(ref, p, &r); err != nil {
+	paths := []string{p.copy(), p.divergedWAL(), p.Drill().String(), p.Run(), p.Conf(), p.Log()}
+	if err := discardData(ref, p, &r, surplus{Evidence: dispose.OfTask(ref), reason: "the resource was removed, and no other copy was verified to contain its data"}); err != nil {
 		return "", err
+	}
+	if a, err := accountOf(ref.Spec.Postgres); err == nil && r.Adopted == nil {
+		if err := clearVolumes(p, &r, a); err != nil { // those of an unfinished copy
+			return "", err
+		}
 	}
 	d.endHandoff(r.Address(ref.Host))
 	d.launched.delete(p)
@@ -364,7 +372,7 @@ func (d *Driver) remove(ctx context.Context, ref drivers.Ref) (note string, err 
 	d.successors.delete(p)
 	d.archives.delete(p)
 	d.slotCopies.delete(p)
-	return note, stateFile.Remove(p.Place, paths...)
+	return note + r.origin, stateFile.Remove(p.Place, paths...)
 }
 
 // Processes implements drivers.Driver.

@@ -94,7 +94,7 @@ func (d *Driver) promoteWithoutSession(ctx context.Context, ref drivers.Ref, p r
 			return promotion{}, fmt.Errorf("%w: its WAL ends at %s, required %s: %w", errReplayBehind, end, ref.MinPosition, forestall.ErrRefused)
 		}
 	}
-	err = d.promoteWithPermit(ctx, ref, p, r, a, m, func(recovering *bool) error {
+	err = d.promoteWithPermit(ctx, ref, p, r, a, m, 0, func(recovering *bool) error {
 		if err := d.awaitServer(ctx, ref, p, r.Port, func(error, []procset.Proc) error { return nil }); err != nil {
 			return err
 		}
@@ -156,11 +156,12 @@ func (d *Driver) promote(ctx context.Context, ref drivers.Ref, p resourceDir, r 
 		if ref.Source != "" && !ref.MinPosition.Known() && !r.Writer {
 			done.note = d.fetchWAL(ctx, ref, p, c, s)
 		}
-		if err := d.noteMissedTimelines(ctx, ref, p, a, c); err != nil {
-			d.cfg.Log.Warn("cannot check the archive for a later timeline; promoting anyway", "group", ref.Group, "resource", ref.Resource, "err", err)
+		replayed, err := dataEpoch(ctx, c)
+		if err != nil {
+			return done, err
 		}
 		unblock := d.unblocker(ctx, ref, p, c)
-		if err := d.promoteWithPermit(ctx, ref, p, r, a, m, func(recovering *bool) error {
+		if err := d.promoteWithPermit(ctx, ref, p, r, a, m, replayed, func(recovering *bool) error {
 			unblock() // a promotion replays all received WAL first
 			return c.QueryRow(ctx, "SELECT pg_is_in_recovery()").Scan(recovering)
 		}); err != nil {
@@ -185,14 +186,17 @@ func (d *Driver) promote(ctx context.Context, ref drivers.Ref, p resourceDir, r 
 // promoteWithPermit promotes the server. It records the writer role, writes a configuration
 // that prevents starts outside Forestall, creates the permit file that recovery_end_command
 // requires, signals the server and calls poll until recovery has ended. From then on, Restart
-// promotes the server again.
-func (d *Driver) promoteWithPermit(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, a owned.Account, m mode, poll func(recovering *bool) error) (err error) {
+// promotes the server again. replayed is the epoch in the data, or 0 if that is unknown.
+func (d *Driver) promoteWithPermit(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, a owned.Account, m mode, replayed uint64, poll func(recovering *bool) error) (err error) {
 	m.blockStart = true
 	writer := *r
 	writer.Writer = true
 	blocked := make(chan error, 1)
 	go func() { blocked <- d.configure(ref, p, writer, a, m) }() // write the configuration and the state file concurrently
-	err = r.change(p, func(r *record) { r.Writer, r.Fenced = true, false })
+	err = r.change(p, func(r *record) {
+		r.Writer, r.Fenced = true, false
+		r.Timelines.promote(ref, epochTimeline{replayed, p.highestTimeline()})
+	})
 	if err = errors.Join(err, <-blocked); err != nil {
 		return err
 	}
@@ -212,7 +216,7 @@ func (d *Driver) promoteWithPermit(ctx context.Context, ref drivers.Ref, p resou
 			err = errors.Join(err, dropPermits(p))
 		}
 	}()
-	if err := skipArchivedTimelines(p, a); err != nil {
+	if err := skipTimelines(p, a, max(newestTimeline(p.inData("pg_wal")), 1), r.Timelines.Promoted.Timeline); err != nil {
 		return err
 	}
 	// The lease may have expired during the steps above.
@@ -332,15 +336,19 @@ func (d *Driver) awaitMinPosition(ctx context.Context, ref drivers.Ref, p resour
 // checkDataEpoch returns forestall.ErrStaleEpoch if forestall.writer holds a later epoch than
 // the task's.
 func checkDataEpoch(ctx context.Context, c *pgx.Conn, ref drivers.Ref) error {
-	var epoch int64
-	err := c.QueryRow(ctx, "SELECT coalesce(max(epoch), 0) FROM forestall.writer").Scan(&epoch)
-	if err != nil {
-		return fmt.Errorf("read the epoch from forestall.writer: %w", err)
-	}
-	if uint64(epoch) > ref.Epoch {
+	epoch, err := dataEpoch(ctx, c)
+	if err == nil && epoch > ref.Epoch {
 		return fmt.Errorf("the data was written in epoch %d, which is newer than %d: %w", epoch, ref.Epoch, forestall.ErrStaleEpoch)
 	}
-	return nil
+	return err
+}
+
+// dataEpoch returns the epoch of the last activation that the server on c has, or 0.
+func dataEpoch(ctx context.Context, c *pgx.Conn) (epoch uint64, err error) {
+	if err := c.QueryRow(ctx, "SELECT coalesce(max(epoch), 0) FROM forestall.writer").Scan(&epoch); err != nil {
+		return 0, fmt.Errorf("read the epoch from forestall.writer: %w", err)
+	}
+	return epoch, nil
 }
 
 // commitEpoch writes the resource ID and epoch to forestall.writer, which proves that the

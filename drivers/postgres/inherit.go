@@ -223,7 +223,7 @@ func (d *Driver) copyWithConfig(ctx context.Context, ref drivers.Ref, p resource
 	shared, err := fetchShared(ctx, ref, ref.Source)
 	switch {
 	case err != nil:
-		return fmt.Errorf("read the configuration of %s: %w", ref.Source, err)
+		return fmt.Errorf("read the configuration of %s: %w", ref.Source, sourceFault(err))
 	case shared == nil && ref.Source == ref.Spec.Postgres.StandbyOf:
 		if err := d.copyFrom(ctx, ref, p, r, a, ""); err != nil {
 			return err
@@ -236,7 +236,7 @@ func (d *Driver) copyWithConfig(ctx context.Context, ref drivers.Ref, p resource
 	}
 	f := filesIn(p.copy())
 	if _, err := d.planInheritance(ctx, ref, p, f, *shared, a); err != nil {
-		return err
+		return drivers.Because(forestall.RepairConfiguration, "", withCause(err))
 	}
 	if err := d.copyFrom(ctx, ref, p, r, a, shared.WALDir); err != nil {
 		return err

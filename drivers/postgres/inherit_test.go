@@ -149,6 +149,7 @@ EOF
 	}
 	s.shell(t, "test -f main%s/PG_VERSION; test -L main/pg_wal; test -d fast/PG_*", originalSuffix)
 
+	two.DiscardData = true
 	b.Do(t, (*Driver).Deprovision, two)
 	for _, dir := range volumes {
 		if _, err := os.Stat(dir); err == nil {
@@ -194,6 +195,7 @@ func TestSynchronousReplicaIsAdoptedInPlace(t *testing.T) {
 	_, err = b.Try(t, (*Driver).Provision, two)
 	wantRefusal(t, err, "host all reports")
 	b.Do(t, (*Driver).Fence, two) // as the operation does when it rolls back
+	two.DiscardData = true
 	b.Do(t, (*Driver).Deprovision, two)
 	waitsFor("old")
 	s.shell(t, "test -f replica/standby.signal; sed -i '$s/$/ %s/' replica/pg_hba.conf", localMark)

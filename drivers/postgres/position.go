@@ -67,14 +67,15 @@ type sourceInfo struct {
 	system   string
 	timeline uint32
 	history  []fork
+	replaced uint32 // the last timeline that a restore abandoned, or 0
 }
 
 // localData describes the data of a server that is stopped or in recovery.
 type localData struct {
-	history           []fork // of the timeline of at; empty if unknown
-	promoted          bool   // it was the primary of that timeline
-	system            string
+	history           []fork             // of the timeline of at; empty if unknown
+	promoted          bool               // it was the primary of that timeline
 	at                forestall.Position // the end of its WAL
+	maxSessions       int                // the max_connections of the primary that wrote it
 	rewindable        bool               // wal_log_hints or checksums are on, as pg_rewind requires
 	rewindInterrupted bool               // an earlier pg_rewind did not complete
 }

@@ -23,8 +23,8 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/internal/dbserver"
+	"github.com/forestall/forestall/drivers/internal/dispose"
 	"github.com/forestall/forestall/drivers/owned"
-	"github.com/forestall/forestall/internal/db/pglogin"
 )
 
 // Provision implements drivers.Driver. It makes the resource a standby of ref.Source
@@ -34,11 +34,11 @@ import (
 // server.
 func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 	if err := stateFile.CheckUnused(dirOf(ref).Place); err != nil {
-		return drivers.Result{}, ref.Wrap("provision", err)
+		return drivers.Result{}, ref.Wrap("provision", withCause(err))
 	}
 	r, err := admit(&ref)
 	if err != nil {
-		return drivers.Result{}, ref.Wrap("provision", err)
+		return drivers.Result{}, ref.Wrap("provision", withCause(err))
 	}
 	p := dirOf(ref)
 	if ref.Tier == forestall.Cold {
@@ -49,7 +49,7 @@ func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result
 	}
 	began := time.Now()
 	if err := d.provision(ctx, ref, &r); err != nil {
-		return drivers.Result{}, ref.Wrap("provision", err)
+		return drivers.Result{}, ref.Wrap("provision", withCause(err))
 	}
 	s, err := d.awaitCatchUp(ctx, ref, p, r)
 	if errors.Is(err, errWALRemoved) { // the second attempt detects the missing WAL and takes a base backup
@@ -71,7 +71,7 @@ func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result
 	return drivers.Result{
 		Address: r.Address(ref.Host), Position: s.data.Replayed,
 		Message: fmt.Sprintf("%s at %s after %v", s.data.Role, s.data.Replayed, time.Since(began).Round(time.Millisecond)) + r.origin,
-	}, ref.Wrap("provision", err)
+	}, ref.Wrap("provision", withCause(err))
 }
 
 // stopWarmStandby stops a standby that has caught up. Activate starts it again.
@@ -98,22 +98,21 @@ func (d *Driver) provision(ctx context.Context, ref drivers.Ref, r *record) erro
 		}
 		return writeWrapper(ref, p, *r)
 	}
-	if !p.exists() {
-		if _, err := os.Lstat(p.Data()); err == nil && ref.Source != "" { // the remains of a destroyed data directory
-			if err := d.stop(ctx, p, 0); err != nil {
-				return err
-			}
-			if err := discardData(ref, p, r); err != nil {
-				return err
-			}
-		}
-		if err := d.create(ctx, ref, p, r); err != nil {
-			return err
-		}
-	} else if ref.Source != "" {
-		if err := d.join(ctx, ref, p, r); err != nil {
-			return err
-		}
+	var err error
+	switch {
+	case p.exists() && ref.Source != "":
+		err = d.join(ctx, ref, p, r)
+	case p.exists():
+	case ref.Source != "":
+		err = d.replace(ctx, ref, p, r, remains(p, *r))
+	case r.Writer || r.Fenced || r.Source != "" || r.Adopted != nil || !dispose.IsEmpty(p.Data()):
+		err = drivers.Because(forestall.RepairHost, "mount the disk that has the data, or restore a backup",
+			fmt.Errorf("the database in %s is missing, and was not replaced with an empty one: %w", r.files(p).data, forestall.ErrRefused))
+	default:
+		err = d.create(ctx, ref, p, r, surplus{})
+	}
+	if err != nil {
+		return err
 	}
 	share := func() { // Reload retries and reports a failure
 		if err := d.shareConfig(ctx, ref, p, r); err != nil {
@@ -135,237 +134,9 @@ func (d *Driver) provision(ctx context.Context, ref drivers.Ref, r *record) erro
 	return errors.Join(d.dropLogicalSlots(ctx, ref, p, r), writeWrapper(ref, p, *r))
 }
 
-// join turns existing data into a standby of ref.Source.
-func (d *Driver) join(ctx context.Context, ref drivers.Ref, p resourceDir, r *record) error {
-	if _, runs := p.server(); runs && !r.Rewinding {
-		s, err := queryStatus(ctx, ref, p, r.Port)
-		switch {
-		case err != nil:
-			if err := d.killHungStandby(ctx, ref, p, r); err != nil {
-				return err
-			}
-		case s.data.Role == forestall.RoleWriter:
-			return fmt.Errorf("the server is a primary and must be fenced before it can replicate from %s: %w", ref.Source, forestall.ErrRefused)
-		case s.data.Source == ref.Source && r.Source == ref.Source:
-			// After a restore, the same address serves another history, and the WAL receiver appears
-			// to stream until its request is rejected.
-			if o, err := querySource(ctx, ref); err == nil && o.timeline == s.data.Received.Timeline {
-				return nil
-			}
-		}
-	}
-	o, source, err := openSource(ctx, ref)
-	if err != nil {
-		return fmt.Errorf("query the replication source %s: %w", ref.Source, err)
-	}
-	defer pglogin.Close(source)
-	l, err := d.inspectLocalData(ctx, ref, p, r)
-	if err != nil {
-		return err
-	}
-	if l.system != o.system {
-		return fmt.Errorf("the data has system identifier %s, but %s has %s; remove this standby and add a new one: %w", l.system, ref.Source, o.system, forestall.ErrRefused)
-	}
-	if l.history, err = p.timelineHistory(l.at.Timeline); err != nil {
-		return err
-	}
-	l.promoted = r.Writer || r.Fenced && r.Source == ""
-	how, why := chooseRejoinMethod(l, o)
-	if warning := lostWALWarning(ref, p, l, o); warning != "" {
-		d.cfg.Log.Error("logical consumers may have missed changes", "group", ref.Group, "resource", ref.Resource, "reason", warning[2:])
-		defer func() { r.origin += warning }()
-	}
-	if diverged, known := o.endOf(l.at.Timeline); how == rejoinByRewind && known && ref.Spec.Delayed() && !l.promoted {
-		if dropped, err := d.dropDivergedWAL(ctx, ref, p, l.at.Timeline, diverged); err != nil {
-			return fmt.Errorf("discard the WAL that %s lacks: %w", ref.Source, err)
-		} else if dropped {
-			how, why, l.at.Offset = rejoinByStreaming, "the diverged WAL had not been replayed, and was discarded", diverged
-		}
-	}
-	if how == rejoinByStreaming {
-		if has, err := hasWAL(ctx, source, l.at.Offset); err != nil {
-			return fmt.Errorf("query the replication source %s: %w", ref.Source, err)
-		} else if !has {
-			how, why = rejoinByCopy, fmt.Sprintf("%s no longer has the WAL from %s on", ref.Source, l.at)
-		}
-	}
-	d.cfg.Log.Info("rejoining", "group", ref.Group, "resource", ref.Resource, "operation", ref.Task, "epoch", ref.Epoch, "reason", fmt.Sprintf("%s: %s", how, why))
-	ref.Report(5, fmt.Sprintf("%s: %s", how, why))
-	if how == rejoinByStreaming {
-		return d.follow(ctx, ref, p, r, source)
-	}
-	pglogin.Close(source) // the other methods can take hours
-	if how == rejoinByRewind {
-		diverged, _ := o.endOf(l.at.Timeline)
-		err := d.rewind(ctx, ref, p, r, diverged)
-		if err == nil || ctx.Err() != nil || !r.Rewinding {
-			return err
-		}
-		// pg_rewind failed, perhaps because the WAL back to the last common checkpoint is gone.
-		// Fall back to a base backup.
-		d.cfg.Log.Warn("cannot rewind; taking a new base backup", "group", ref.Group, "resource", ref.Resource, "operation", ref.Task, "epoch", ref.Epoch, "err", err)
-		ref.Report(5, "copy: "+err.Error())
-	}
-	if err := d.stop(ctx, p, 0); err != nil {
-		return err
-	}
-	if err := discardData(ref, p, r); err != nil {
-		return err
-	}
-	return d.create(ctx, ref, p, r)
-}
-
-// inspectLocalData determines where the local WAL ends. After a clean shutdown of a primary,
-// pg_control has the position. Otherwise the server is started as a standby and replays its
-// WAL.
-func (d *Driver) inspectLocalData(ctx context.Context, ref drivers.Ref, p resourceDir, r *record) (localData, error) {
-	c, err := d.control(ctx, ref, p)
-	if err != nil {
-		return localData{}, err
-	}
-	l := localData{system: c.System, rewindable: c.Hints, rewindInterrupted: r.Rewinding}
-	_, runs := p.server()
-	switch {
-	case r.Rewinding:
-		return l, nil
-	case !runs && c.cleanWriter():
-		l.at = c.Checkpoint
-		l.at.Offset++ // the checkpoint record starts there and ends later; timelines fork only between records
-		return l, nil
-	}
-	if err := d.recoverData(ctx, ref, p, r); errors.Is(err, errNoHotStandby) {
-		l.at, err = d.endOfWAL(ctx, ref, p, 0)
-		return l, err
-	} else if err != nil {
-		return l, fmt.Errorf("run recovery to find the replication position: %w", err)
-	}
-	unblock := d.rejoinUnblocker(ctx, ref, p, r)
-	for {
-		s, err := queryStatus(ctx, ref, p, r.Port)
-		if err != nil {
-			return l, err
-		}
-		if s.data.Role == forestall.RoleWriter {
-			return l, fmt.Errorf("the server is a primary and must be fenced first: %w", forestall.ErrRefused)
-		}
-		if s.idle && s.data.Replayed.Offset == s.data.Received.Offset || s.data.Source != "" {
-			l.at = s.data.Received
-			return l, nil
-		}
-		if s.paused || s.idle || ref.Spec.Delayed() { // the WAL may end in an incomplete record
-			l.at, err = d.endOfWAL(ctx, ref, p, 0)
-			return l, err
-		}
-		unblock(s)
-		ref.Report(10, "recovering: replayed up to "+s.data.Replayed.String())
-		if err := owned.Sleep(ctx, 5*time.Millisecond); err != nil {
-			return l, fmt.Errorf("wait for recovery: %w", err)
-		}
-	}
-}
-
-// follow makes ref.Source the replication source of a standby, which may be running or
-// stopped. source is a session on ref.Source.
-func (d *Driver) follow(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, source *pgx.Conn) error {
-	if err := makeSlotOn(ctx, source, slotName(ref.Resource)); err != nil {
-		return err
-	}
-	before := r.Source
-	if err := r.change(p, func(r *record) {
-		r.StaleSlots, r.SyncHandover = r.StaleSlots || r.Fenced || r.Writer, ""
-		r.SlotCopies = unconfirmedCopies(slices.Collect(maps.Keys(r.SlotCopies))) // the feedback starts again
-		r.Source, r.Fenced, r.Writer, r.RestedAt, r.RestsAt = ref.Source, false, false, time.Time{}, forestall.Position{}
-	}); err != nil {
-		return err
-	}
-	if before != "" && before != ref.Source {
-		defer func() {
-			soon, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
-			defer cancel()
-			if err := dropSlot(soon, ref, before); err != nil {
-				d.cfg.Log.Warn("cannot drop the replication slot on the previous source; it retains up to max_slot_wal of WAL", "resource", ref.Resource, "node", before, "err", err)
-			}
-		}()
-	}
-	if _, runs := p.server(); !runs {
-		soon, cancel := context.WithTimeout(ctx, fetchTimeout)
-		defer cancel()
-		shared, err := queryShared(soon, source)
-		r.hasConfig = err == nil && d.receiveConfig(ctx, ref, p, r, shared) == nil
-		return nil // the next start applies the new source
-	}
-	a, err := accountOf(ref.Spec.Postgres)
-	if err != nil {
-		return err
-	}
-	if err := d.configure(ref, p, *r, a, mode{}); err != nil {
-		return err
-	}
-	return reload(p)
-}
-
-// rewind runs pg_rewind to discard the changes that the source lacks. The data is unusable
-// until it completes, and r.Rewinding records that.
-func (d *Driver) rewind(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, diverged uint64) error {
-	if _, runs := p.server(); runs {
-		if !d.stopFast(ctx, p, ref.Spec.Postgres.StopGrace.D(), stopPlan{}) {
-			return errors.New("the server did not shut down within postgres.stop_grace, and pg_rewind needs a clean shutdown")
-		}
-	}
-	if err := Stop(ctx, p.String()); err != nil {
-		return err
-	}
-	a, err := d.layOut(ctx, ref, p)
-	if err != nil {
-		return err
-	}
-	if err := makeSlot(ctx, ref); err != nil {
-		return err
-	}
-	if err := checkpoint(ctx, ref); err != nil {
-		return fmt.Errorf("run a checkpoint on the source: %w", err)
-	}
-	if err := saveHostFiles(p, r.files(p), a); err != nil {
-		return err
-	}
-	if err := r.change(p, func(r *record) { r.Rewinding, r.Source, r.Writer = true, ref.Source, false }); err != nil {
-		return err
-	}
-	host, port, err := split(ref.Source)
-	if err != nil {
-		return err
-	}
-	from := conninfo("host", host, "port", strconv.Itoa(int(port)), "user", ref.Spec.Postgres.User, "dbname", database, "application_name", string(ref.Resource)) + " " + sslOptions(ref)
-	if _, err := run(d.command(ctx, ref, p, a, "pg_rewind", "-D", p.Data(), "--source-server", from, "--no-ensure-shutdown")); err != nil {
-		return err
-	}
-	// A rewound server replays WAL from before the point of divergence, so check that this WAL
-	// is available. A source that was created from a later base backup never had it.
-	begin, err := p.backupStart()
-	if err != nil {
-		return err
-	}
-	// Current versions of pg_rewind keep the local WAL up to the point of divergence.
-	if end, err := d.endOfWAL(ctx, ref, p, begin); err == nil && end.Offset >= diverged {
-		begin = max(begin, diverged)
-	}
-	if has, err := sourceHasWAL(ctx, ref, begin); err != nil {
-		return fmt.Errorf("query the replication source %s: %w", ref.Source, err)
-	} else if !has {
-		return fmt.Errorf("%s no longer has the WAL from %X/%X on", ref.Source, begin>>32, uint32(begin))
-	}
-	if err := a.Write(p.Data(), standbySignal, nil); err != nil {
-		return err
-	}
-	if err := restoreHostFiles(p, p.Data(), a); err != nil {
-		return err
-	}
-	return r.change(p, func(r *record) { r.Rewinding, r.Fenced = false, false })
-}
-
 // create makes the data directory with initdb or a base backup. It builds it in p.copy and
-// then renames it, so an interrupted attempt starts over.
-func (d *Driver) create(ctx context.Context, ref drivers.Ref, p resourceDir, r *record) (err error) {
+// then renames it, so an interrupted attempt starts over. old describes any data that it replaces.
+func (d *Driver) create(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, old surplus) (err error) {
 	if err := d.stop(ctx, p, 0); err != nil { // kill the processes of an interrupted copy
 		return err
 	}
@@ -376,15 +147,25 @@ func (d *Driver) create(ctx context.Context, ref drivers.Ref, p resourceDir, r *
 	if err := os.RemoveAll(p.copy()); err != nil {
 		return err
 	}
-	ad := r.Adopted
+	if err := r.forgetVolumes(p, linkedVolumes(p.Data())); err != nil {
+		return err
+	}
+	ad, inherited := r.Adopted, r.InheritsRules
 	if ad != nil {
 		if err := ad.stageCopy(p, a); err != nil {
 			d.cfg.Log.Warn("cannot replace the adopted data directory; copying to the agent's directory", "resource", ref.Resource, "err", err)
+			r.origin += "; " + ad.Data + " is no longer used, and was left unchanged"
+			if err := discardData(ref, p, r, old); err != nil {
+				return err
+			}
 			ad = nil
 		}
 	}
+	replaced := func(r *record) { r.Source, r.Writer, r.Fenced, r.Rewinding = ref.Source, false, false, false }
 	if err := r.change(p, func(r *record) {
-		r.OwnData, r.Adopted, r.Source, r.Writer, r.Fenced, r.Rewinding, r.InheritsRules = true, ad, ref.Source, false, false, false, false
+		if r.OwnData, r.Adopted, r.InheritsRules = true, ad, false; !p.exists() {
+			replaced(r)
+		}
 	}); err != nil {
 		return err
 	}
@@ -402,15 +183,24 @@ func (d *Driver) create(ctx context.Context, ref drivers.Ref, p resourceDir, r *
 		err = d.initCluster(ctx, ref, p, a)
 	}
 	if err != nil {
-		return err
+		return errors.Join(err, r.change(p, func(r *record) { r.InheritsRules = inherited }))
 	}
 	if err := a.Write(p.copy(), standbySignal, nil); err != nil {
 		return err
 	}
 	if ad != nil {
-		return installCopy(p, r, a)
+		if err := installCopy(ref, p, r, a, old); err != nil {
+			return err
+		}
+		return r.change(p, replaced)
 	}
 	if err := ensureInclude(p.copy(), a); err != nil {
+		return err
+	}
+	if err := discardData(ref, p, r, old); err != nil {
+		return err
+	}
+	if err := r.change(p, replaced); err != nil {
 		return err
 	}
 	if err := os.Rename(p.copy(), p.Data()); err != nil {
@@ -456,7 +246,7 @@ const bootstrap = `CREATE ROLE ${role} LOGIN REPLICATION PASSWORD '${verifier}';
 // slot if the backup fails.
 func (d *Driver) copyFrom(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, a owned.Account, walDir string) (err error) {
 	if err := makeSlot(ctx, ref); err != nil {
-		return fmt.Errorf("query the replication source %s: %w", ref.Source, err)
+		return fmt.Errorf("query the replication source %s: %w", ref.Source, sourceFault(err))
 	}
 	defer func() {
 		if err == nil {

@@ -5,10 +5,13 @@ import (
 	"io/fs"
 	"os"
 
+	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/internal/adoption"
 	"github.com/forestall/forestall/drivers/internal/dbserver"
+	"github.com/forestall/forestall/drivers/internal/dispose"
 	"github.com/forestall/forestall/drivers/internal/prereq"
 	"github.com/forestall/forestall/drivers/owned"
+	"github.com/forestall/forestall/internal/disposal"
 )
 
 // An adopted server that needs a new base backup keeps its paths, port and configuration
@@ -32,20 +35,17 @@ func (ad adopted) stageCopy(p resourceDir, a owned.Account) error {
 }
 
 // installCopy replaces the data directory with the staged copy. The operator's
-// original data is renamed and kept; a copy that Forestall made earlier is removed.
-func installCopy(p resourceDir, r *record, a owned.Account) error {
+// original data is renamed and kept; a copy that Forestall made earlier is removed if old permits it.
+func installCopy(ref drivers.Ref, p resourceDir, r *record, a owned.Account, old surplus) error {
 	ad := *r.Adopted
 	if err := restoreHostFiles(p, ad.staging(), a); err != nil {
 		return err
 	}
-	err := prereq.AsAccount(a, func() (err error) {
-		if ad.Copied {
-			err = os.RemoveAll(ad.Data)
-		} else {
-			err = fs.ErrExist
-			for kept := ad.Data + originalSuffix; errors.Is(err, fs.ErrExist); kept += "~" {
-				err = os.Rename(ad.Data, kept)
-			}
+	kept, volumes := ad.Data+originalSuffix, linkedVolumes(ad.Data)
+	err := prereq.AsAccount(a, func() error {
+		err := os.Rename(ad.Data, kept)
+		for ; errors.Is(err, fs.ErrExist); err = os.Rename(ad.Data, kept) {
+			kept += "~"
 		}
 		if err != nil {
 			return err
@@ -55,9 +55,17 @@ func installCopy(p resourceDir, r *record, a owned.Account) error {
 	if err != nil {
 		return err
 	}
-	ad.Copied = true
-	if err := r.change(p, func(r *record) { r.Adopted = &ad }); err != nil {
-		return err
+	switch {
+	case !disposal.Permitted(old.Evidence):
+		r.origin += dispose.Note(kept)
+		err = dispose.Register(ref, kept, old.reason)
+	case ad.Copied:
+		err = errors.Join(emptyVolumes(volumes, linkedVolumes(ad.Data), a), prereq.AsAccount(a, func() error { return os.RemoveAll(kept) }))
 	}
-	return errors.Join(os.Remove(p.copy()), os.Symlink(ad.Data, p.Data()), dbserver.SyncDir(p.String()))
+	ad.Copied = true
+	err = errors.Join(err, r.change(p, func(r *record) { r.Adopted = &ad }), os.Remove(p.copy()))
+	if _, missing := os.Lstat(p.Data()); missing != nil {
+		err = errors.Join(err, os.Symlink(ad.Data, p.Data()))
+	}
+	return errors.Join(err, dbserver.SyncDir(p.String()))
 }

@@ -76,9 +76,13 @@ type record struct {
 	StaleSlots bool `json:"stale_slots,omitempty"`
 	// RestoredIn is the epoch in which the data was last replaced with a backup.
 	RestoredIn uint64 `json:"restored_in,omitempty"`
+	// KeptWAL is the end of the diverged WAL that was last added to the kept files.
+	KeptWAL forestall.Position `json:"kept_wal,omitzero"`
+	// Timelines determines the timeline of the next promotion.
+	Timelines timelines `json:"timelines,omitzero"`
 
 	// The remaining fields last only for the current task.
-	origin    string // where new data came from
+	origin    string // where new data came from, and where old data is kept
 	hasConfig bool   // the source's configuration has been applied
 }
 

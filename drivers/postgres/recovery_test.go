@@ -15,21 +15,6 @@ import (
 	"github.com/forestall/forestall/drivers/owned"
 )
 
-func TestRejoinReplacesEmptiedDataDirectory(t *testing.T) {
-	t.Parallel()
-	b := newBench(t)
-	_, standby := b.pair(t)
-	crash(t, standby)
-	data := dirOf(standby).Data()
-	if err := errors.Join(os.RemoveAll(data), os.MkdirAll(filepath.Join(data, "pg_stat"), 0o700)); err != nil {
-		t.Fatal(err)
-	}
-	b.Do(t, (*Driver).Provision, standby)
-	if o := b.Observe(t, standby); !o.Ready {
-		t.Errorf("%+v", o)
-	}
-}
-
 func TestCrashRecoveryContinuesAfterActivateIsCanceled(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)

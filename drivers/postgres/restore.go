@@ -13,6 +13,7 @@ import (
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/internal/adoption"
 	"github.com/forestall/forestall/drivers/internal/dbserver"
+	"github.com/forestall/forestall/drivers/internal/dispose"
 	"github.com/forestall/forestall/drivers/internal/prereq"
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/host/procset"
@@ -131,6 +132,7 @@ func (d *Driver) stageRestore(ctx context.Context, ref drivers.Ref, target fores
 	if _, err := os.Readlink(plan.liveWAL); err == nil {
 		walDir = procset.Resolved(plan.liveWAL)
 	}
+	plan.newTimeline = r.restoredTimeline(ref, p)
 	j := backupRecovery{plan, d, ref, stage, &staged, a}
 	if err := j.restoreFiles(ctx, walDir); err != nil {
 		return "", err
@@ -139,15 +141,16 @@ func (d *Driver) stageRestore(ctx context.Context, ref drivers.Ref, target fores
 	if err != nil {
 		return "", err
 	}
-	if timeline := newestTimeline(filepath.Join(j.data(), "pg_wal")); timeline <= newestTimeline(plan.liveWAL) {
-		return "", fmt.Errorf("the archive lacks %s, so the recovery would reuse that timeline; create a new group from the backup instead", historyName(timeline))
-	}
 	if limit, err := d.configured(ctx, ref, p, r, originsSetting(stage.copy())); err == nil { // the configuration may be lost with the data
 		if err := checkOrigins(j.data(), limit[0]); err != nil {
 			return "", err
 		}
 	}
-	return outcome, errors.Join(os.Rename(stage.copy(), stage.Data()), dbserver.SyncDir(stage.String()), dbserver.SyncDir(filepath.Dir(stage.String())))
+	if err := os.Rename(stage.copy(), stage.Data()); err != nil {
+		return "", err
+	}
+	err = skipTimelines(stage, a, plan.timeline, newestTimeline(stage.inData("pg_wal")))
+	return outcome, errors.Join(err, dbserver.SyncDir(stage.String()), dbserver.SyncDir(filepath.Dir(stage.String())))
 }
 
 // DiscardRestore implements drivers.Restorer.
@@ -204,6 +207,9 @@ func (d *Driver) InstallRestore(ctx context.Context, ref drivers.Ref) (drivers.R
 		err = fmt.Errorf("the recovered copy is missing; repeat the restore: %w", forestall.ErrRefused)
 	}
 	if err == nil {
+		if err := dispose.Register(ref, kept, "a restore replaced this data"); err != nil { // clients are waiting
+			d.cfg.Log.Warn("cannot list the former data directory among the kept files", "resource", ref.Resource, "file", kept, "err", err)
+		}
 		err = clearStage(ctx, ref)
 	}
 	message := fmt.Sprintf("the former data is in %s on %s; delete it when you no longer need it", kept, ref.Node)

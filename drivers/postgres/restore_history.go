@@ -43,6 +43,14 @@ func replacedAfter(history string, at time.Time) uint32 {
 	return 0
 }
 
+// lastReplaced returns the last timeline that a restore abandoned, or 0.
+func lastReplaced(history string) (last uint32) {
+	for line := range strings.Lines(history) {
+		last = max(last, replacedAfter(line, time.Time{}))
+	}
+	return last
+}
+
 // trimHistory corrects the history file of a recovery that stopped before it reached its target
 // timeline. PostgreSQL lists that timeline's ancestors in full, so a backup or a standby from
 // after the recovery target would seem to be part of the new history.

@@ -26,6 +26,8 @@ type recoveryPlan struct {
 	liveWAL  string // the primary's pg_wal, for the WAL that is not archived yet; may be empty
 	wal      reachableWAL
 	caveat   string // what the checks could not confirm
+	// newTimeline, if not 0, is the lowest number that the recovered database may take.
+	newTimeline uint32
 }
 
 // planRecovery selects the timeline and the backup that lead to target.
@@ -80,7 +82,7 @@ func (plan recoveryPlan) history(ctx context.Context) (string, error) {
 	if plan.timeline == 1 {
 		return "", nil
 	}
-	if b, err := readInside(plan.liveWAL, historyName(plan.timeline)); err == nil {
+	if b, err := readInside(plan.liveWAL, historyName(plan.timeline)); err == nil && len(b) > 0 {
 		return string(b), nil
 	}
 	text, err := plan.repo.history(ctx, plan.timeline)

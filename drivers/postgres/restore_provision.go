@@ -10,6 +10,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/internal/dispose"
 	"github.com/forestall/forestall/drivers/internal/prereq"
 	"github.com/forestall/forestall/drivers/owned"
 )
@@ -44,16 +45,17 @@ func (d *Driver) createFromBackup(ctx context.Context, ref drivers.Ref, p resour
 // copyFromRepository tries to fill p.copy with a standby's data without reading it from a server.
 // If it returns false, p.copy is empty again.
 func (d *Driver) copyFromRepository(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, a owned.Account, walDir string) (bool, error) {
-	if ref.Spec.Postgres.PgBackRest == nil {
+	// Replaying a CREATE TABLESPACE would write into the tablespace of data that is being replaced.
+	if ref.Spec.Postgres.PgBackRest == nil || !dispose.IsEmpty(p.inData("pg_tblspc")) {
 		return false, nil
 	}
 	label, failure := d.restoreStandby(ctx, ref, p, r, a, walDir)
 	if failure == nil || ctx.Err() != nil {
-		r.origin = "; created from backup " + label
+		r.origin += "; created from backup " + label
 		return true, failure
 	}
 	d.cfg.Log.Warn("cannot create the standby from a backup; copying from a server", "group", ref.Group, "resource", ref.Resource, "operation", ref.Task, "err", failure)
-	r.origin = "; copied from a server, because the repository is unusable: " + failure.Error()
+	r.origin += "; copied from a server, because the repository is unusable: " + failure.Error()
 	if err := p.kill(ctx); err != nil {
 		return false, err
 	}

@@ -180,7 +180,7 @@ func (j backupRecovery) replay(ctx context.Context, args []string, signalFile, u
 		return "", err
 	}
 	cmd := j.d.command(ctx, j.ref, j.p, j.a, slices.Concat([]string{"postgres"}, args, options([][2]string{
-		{"restore_command", restoreCommand(j.repo.PgBackRestSpec, j.liveWAL)},
+		{"restore_command", restoreCommand(j.repo.PgBackRestSpec, j.liveWAL) + orSkippedHistory(j.timeline, j.newTimeline)},
 		{"recovery_target_timeline", j.targetTimeline()},
 		{"restart_after_crash", "off"},
 	}))...)

@@ -47,17 +47,11 @@ func (plan *recoveryPlan) findWAL(ctx context.Context, o sourceInfo) error {
 	maps.Copy(has, archived)
 	plan.wal = chain.reachable(has, first)
 
-	next := plan.timeline + 1
-	for has[historyName(next)] {
-		next++
-	}
 	stop, _ := segmentNumber(b.Archive.Stop, chain.size)
 	end := first + uint64(len(plan.wal.files))
 	switch lsn, noLSN := parseLSN(plan.target.LSN); {
 	case end <= stop:
 		return fmt.Errorf("backup %s cannot be restored, because the archive lacks its segment %s; choose another backup", b.Label, chain.file(end))
-	case next <= newestTimeline(plan.liveWAL):
-		return fmt.Errorf("the archive lacks %s, so the recovery would reuse that timeline; create a new group from the backup instead", historyName(next))
 	case noLSN == nil && lsn/chain.size >= end:
 		return plan.unreachable("")
 	case plan.wal.gap != "" && plan.target.Time+plan.target.LSN+plan.target.Name == "":
@@ -193,25 +187,14 @@ func walTime(data []byte) time.Time {
 
 // targets passes the start of the data of each record in segment n at which a recovery can stop.
 func (w *walReader) targets(ctx context.Context, n uint64, visit func(recordType, []byte)) error {
-	const remainderAt, enough = 16, 128
-	lsn := n * w.segmentSize
-	err := w.loadPage(lsn)
-	if err == nil { // skip the rest of a record that began earlier
-		lsn, err = w.read(lsn, lsn, uint64(binary.NativeEndian.Uint32(w.page[remainderAt:])), func([]byte) {})
-		lsn = (lsn + 7) / 8 * 8
-	}
+	lsn, err := w.firstRecord(n)
 	for lsn/w.segmentSize == n && (err == nil || errors.Is(err, errOverwritten)) && ctx.Err() == nil {
 		start, kind := lsn, recordType{}
 		if lsn, kind, err = w.record(start); err != nil || !kind.endsTransaction() && kind != restorePoint {
 			continue
 		}
 		var record []byte
-		collect := func(b []byte) { record = append(record, b...) }
-		if _, err = w.read(start, start, 4, collect); err == nil {
-			length := binary.NativeEndian.Uint32(record)
-			record = nil
-			_, err = w.read(start, start, min(enough, uint64(length)), collect)
-		}
+		record, err = w.head(start)
 		if data := mainData(record); err == nil && len(data) >= 8 {
 			visit(kind, data)
 		}

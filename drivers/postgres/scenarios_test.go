@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -252,7 +253,13 @@ func TestKilledPrimaryRejoinsByRewind(t *testing.T) {
 	at := b.Do(t, (*Driver).Activate, two)
 	must(t, two, "INSERT INTO t VALUES (-1)")
 
+	// A rewind that its source rejects leaves the data usable.
 	one.Source = at.Address
+	const privilege = " EXECUTE ON FUNCTION pg_ls_dir(text, boolean, boolean) "
+	must(t, two, "REVOKE"+privilege+"FROM "+b.Spec.Postgres.User)
+	b.wantCause(t, one, forestall.RepairConfiguration, "privileges")
+	must(t, two, "GRANT"+privilege+"TO "+b.Spec.Postgres.User)
+
 	var output []string
 	one.Progress = func(_ int, message string) { output = append(output, message) }
 	b.Do(t, (*Driver).Provision, one)
@@ -279,6 +286,10 @@ func TestKilledPrimaryRejoinsByRewind(t *testing.T) {
 	b.Do(t, (*Driver).Provision, one)
 	if o := b.Observe(t, one); !o.Ready {
 		t.Errorf("%+v", o)
+	}
+	segments, _ := filepath.Glob(b.wantKept(t, 1)[0].Path + "/" + strings.Repeat("?", 24))
+	if dump, _ := exec.Command(binDir+"/pg_waldump", segments...).Output(); strings.Count(string(dump), "desc: INSERT") < 4999 {
+		t.Errorf("the kept WAL in %v lacks the lost rows", segments)
 	}
 }
 

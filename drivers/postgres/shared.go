@@ -42,6 +42,8 @@ type sharedConfig struct {
 	ArchivePaths  []string `json:"archive_paths,omitempty"`
 	WALDir        string   `json:"wal_dir,omitempty"` // the target of pg_wal, if it is a link
 	FailoverSlots bool     `json:"failover_slots,omitempty"`
+	// Reserved is timelines.Reserved.
+	Reserved epochTimeline `json:"reserved_timeline,omitzero"`
 	// Problem is why a standby would not behave like the primary.
 	Problem string `json:"problem,omitempty"`
 }
@@ -98,6 +100,9 @@ func (d *Driver) shareConfig(ctx context.Context, ref drivers.Ref, p resourceDir
 
 // receiveConfig applies the primary's configuration, which may be nil, to a standby.
 func (d *Driver) receiveConfig(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, shared *sharedConfig) error {
+	if err := r.receiveTimelines(ref, p, shared); err != nil {
+		return err
+	}
 	if shared == nil || shared.Primary == ref.Resource { // a new primary has yet to publish its own
 		return nil
 	}
@@ -108,7 +113,12 @@ func (d *Driver) receiveConfig(ctx context.Context, ref drivers.Ref, p resourceD
 
 // publish stores the primary's configuration in its sharedFile.
 func (d *Driver) publish(ctx context.Context, ref drivers.Ref, p resourceDir, r *record) (sharedConfig, error) {
-	s := sharedConfig{Primary: ref.Resource}
+	if r.Writer {
+		if err := r.noteOwnTimeline(p); err != nil {
+			return sharedConfig{}, err
+		}
+	}
+	s := sharedConfig{Primary: ref.Resource, Reserved: r.Timelines.Reserved}
 	a, err := accountOf(ref.Spec.Postgres)
 	if err != nil {
 		return s, err

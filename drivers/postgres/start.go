@@ -77,7 +77,7 @@ func (r *record) checkProvisioned(p resourceDir) error {
 		return fmt.Errorf("pg_rewind was interrupted; provision the standby again: %w", forestall.ErrRefused)
 	}
 	if !p.exists() {
-		return fmt.Errorf("%s has no data directory; provision the resource first: %w", p, forestall.ErrRefused)
+		return fmt.Errorf("%s has no data directory; mount its disk, or provision the resource first: %w", p, forestall.ErrRefused)
 	}
 	return nil
 }
@@ -94,7 +94,7 @@ type startup struct {
 // server needs to start.
 func (d *Driver) prepareStart(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, m mode) (s startup, err error) {
 	if err := d.checkVersion(ctx, ref, p); err != nil {
-		return s, err
+		return s, drivers.Because(forestall.RepairConfiguration, "", withCause(err))
 	}
 	if err := p.kill(ctx); err != nil {
 		return s, err

@@ -67,7 +67,7 @@ func claimVolume(path, suffix string, a owned.Account) (dir string, err error) {
 		if err := os.MkdirAll(path, 0o700); err != nil {
 			return err
 		}
-		candidates := []string{path, path + "." + suffix, filepath.Join(path, suffix)}
+		candidates := []string{path, path + "." + suffix, filepath.Join(path, suffix), filepath.Join(path, suffix+"__2"), filepath.Join(path, suffix+"__3")} // old and kept data may have one each
 		if !adoption.OnParentFileSystem(path) {
 			candidates = slices.Delete(candidates, 1, 2)
 		}
@@ -82,7 +82,7 @@ func claimVolume(path, suffix string, a owned.Account) (dir string, err error) {
 		return errors.New("the directory is not empty")
 	})
 	if err != nil {
-		return "", fmt.Errorf("the primary keeps a tablespace or WAL in %s: %w; create it on this host as an empty directory owned by %s: %w", path, err, a.Name, forestall.ErrRefused)
+		return "", drivers.Because(forestall.RepairHost, "", fmt.Errorf("the primary keeps a tablespace or WAL in %s: %w; create it on this host as an empty directory owned by %s: %w", path, err, a.Name, forestall.ErrRefused))
 	}
 	return dir, nil
 }
@@ -102,59 +102,44 @@ func linkedVolumes(data string) (dirs []string) {
 	return dirs
 }
 
-// discardData removes a stopped server's data, tablespace and WAL directories. For an adopted
-// server it removes only the link to the data directory.
-func discardData(ref drivers.Ref, p resourceDir, r *record) error {
-	if r.Adopted != nil {
-		return os.RemoveAll(p.Data())
-	}
-	if !r.OwnData {
-		return nil
-	}
-	// Read the links in the data directory, to include tablespaces that were created after the
-	// base backup.
-	err := r.change(p, func(r *record) { r.Volumes = slices.Concat(r.Volumes, linkedVolumes(p.Data())) })
-	if err != nil {
-		return err
-	}
-	if err := os.RemoveAll(p.Data()); err != nil || len(r.Volumes) == 0 {
-		return err
-	}
-	a, err := accountOf(ref.Spec.Postgres)
-	if err != nil {
-		return err
-	}
-	return clearVolumes(p, r, a)
+// forgetVolumes removes dirs from r.Volumes, so that clearVolumes spares them.
+func (r *record) forgetVolumes(p resourceDir, dirs []string) error {
+	return r.change(p, func(r *record) {
+		r.Volumes = slices.DeleteFunc(slices.Clone(r.Volumes), func(dir string) bool { return slices.Contains(dirs, procset.Resolved(dir)) })
+	})
 }
 
 var walEntry = regexp.MustCompile(`^([0-9A-F]{24}(\..*)?|[0-9A-F]{8}\.history|archive_status|summaries|xlogtemp\.\d+|RECOVERY[A-Z]+)$`)
 
-// clearVolumes removes PostgreSQL's files from the tablespace and WAL directories in
-// r.Volumes. It keeps other files, and skips any directory that another server also uses.
+// clearVolumes empties the tablespace and WAL directories of an unfinished copy, which r.Volumes lists.
 func clearVolumes(p resourceDir, r *record, a owned.Account) error {
-	if len(r.Volumes) == 0 {
+	if err := emptyVolumes(r.Volumes, nil, a); err != nil || len(r.Volumes) == 0 {
+		return err
+	}
+	return r.change(p, func(r *record) { r.Volumes = nil })
+}
+
+// emptyVolumes removes PostgreSQL's files from dirs. It keeps other files, and skips any directory
+// that is in inUse or that a running server uses.
+func emptyVolumes(dirs, inUse []string, a owned.Account) error {
+	if len(dirs) == 0 {
 		return nil
 	}
 	servers, err := procset.Find(func(q procset.Proc) bool { return filepath.Base(q.Program()) == "postgres" })
 	if err != nil {
 		return err
 	}
-	var inUse []string
 	for _, q := range servers {
 		inUse = append(inUse, linkedVolumes(q.Directory())...)
 	}
-	err = prereq.AsAccount(a, func() (err error) {
-		for _, dir := range r.Volumes {
+	return prereq.AsAccount(a, func() (err error) {
+		for _, dir := range dirs {
 			if !slices.Contains(inUse, procset.Resolved(dir)) {
 				err = errors.Join(err, clearVolume(dir))
 			}
 		}
 		return err
 	})
-	if err != nil {
-		return err
-	}
-	return r.change(p, func(r *record) { r.Volumes = nil })
 }
 
 func clearVolume(dir string) error {

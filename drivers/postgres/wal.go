@@ -170,6 +170,29 @@ func (w *walReader) record(start uint64) (next uint64, kind recordType, err erro
 	return (next + align - 1) / align * align, kind, nil
 }
 
+// firstRecord returns the LSN of the first record that begins in segment n or later.
+func (w *walReader) firstRecord(n uint64) (uint64, error) {
+	const remainderAt = 16
+	lsn := n * w.segmentSize
+	if err := w.loadPage(lsn); err != nil {
+		return lsn, err
+	}
+	lsn, err := w.read(lsn, lsn, uint64(binary.NativeEndian.Uint32(w.page[remainderAt:])), func([]byte) {})
+	return (lsn + 7) / 8 * 8, err
+}
+
+// head returns the first bytes of the valid record at start, including its header.
+func (w *walReader) head(start uint64) (record []byte, err error) {
+	const enough = 128
+	collect := func(b []byte) { record = append(record, b...) }
+	if _, err = w.read(start, start, 4, collect); err == nil {
+		length := binary.NativeEndian.Uint32(record)
+		record = nil
+		_, err = w.read(start, start, min(enough, uint64(length)), collect)
+	}
+	return record, err
+}
+
 // scan reads records from lsn, which must be a record boundary, until the valid WAL
 // ends or more returns false. It returns the end of the last record read. more may
 // be nil.
