@@ -104,6 +104,10 @@ groups:
         expr: max by (group) (forestall_alert{name="ProbeInconclusive"}) > 0
         labels: {severity: warning}
         annotations: {summary: "A probe of {{ $labels.group }} cannot run, so a failure may go unnoticed: forestall status"}
+      - alert: ForestallChecksumFailure
+        expr: max by (group) (forestall_alert{name="ChecksumFailure"}) > 0
+        labels: {severity: critical}
+        annotations: {summary: "A copy of {{ $labels.group }} has a corrupt page: forestall status"}
       - alert: ForestallArchivingFailing
         expr: max by (group) (forestall_alert{name="ArchivingFailing"}) > 0
         labels: {severity: warning}
