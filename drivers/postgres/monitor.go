@@ -253,6 +253,7 @@ func checkReadiness(ctx context.Context, c *pgx.Conn, ref drivers.Ref, p resourc
 	if err != nil {
 		return err
 	}
+	defer func() { o.Checksums = queryChecksums(ctx, c) }() // last, because a timeout closes the connection
 	o.Version, o.Data, o.Unreplayed = s.version, &s.data, s.unreplayed
 	var why string
 	switch spec := ref.Spec.Postgres; {
