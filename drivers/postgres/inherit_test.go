@@ -149,6 +149,10 @@ EOF
 	}
 	s.shell(t, "test -f main%s/PG_VERSION; test -L main/pg_wal; test -d fast/PG_*", originalSuffix)
 
+	// While the data directory is unmounted, a new copy must not empty its tablespaces.
+	if r, err := stateFile.Read(dirOf(two).Place); err != nil || len(r.Volumes) > 0 {
+		t.Errorf("%v count as the files of an unfinished copy: %v", r.Volumes, err)
+	}
 	two.DiscardData = true
 	b.Do(t, (*Driver).Deprovision, two)
 	for _, dir := range volumes {

@@ -192,7 +192,7 @@ func (d *Driver) create(ctx context.Context, ref drivers.Ref, p resourceDir, r *
 		if err := installCopy(ref, p, r, a, old); err != nil {
 			return err
 		}
-		return r.change(p, replaced)
+		return errors.Join(r.change(p, replaced), r.forgetVolumes(p, linkedVolumes(p.Data())))
 	}
 	if err := ensureInclude(p.copy(), a); err != nil {
 		return err
@@ -206,7 +206,7 @@ func (d *Driver) create(ctx context.Context, ref drivers.Ref, p resourceDir, r *
 	if err := os.Rename(p.copy(), p.Data()); err != nil {
 		return err
 	}
-	return dbserver.SyncDir(p.String())
+	return errors.Join(dbserver.SyncDir(p.String()), r.forgetVolumes(p, linkedVolumes(p.Data())))
 }
 
 // initCluster runs initdb and creates Forestall's role. It uses single-user mode, so no server

@@ -61,7 +61,7 @@ type record struct {
 	// SyncHandover is the synchronous_standby_names of an adopted primary until the
 	// group has synchronous standbys of its own.
 	SyncHandover string `json:"sync_handover,omitempty"`
-	// Volumes lists the tablespace and WAL directories that the driver filled.
+	// Volumes lists the tablespace and WAL directories of an unfinished copy.
 	Volumes []string `json:"volumes,omitempty"`
 	// SlotSync is true while the primary has logical failover slots. StandbySlots
 	// lists the physical slots that their consumers wait for.

@@ -137,6 +137,9 @@ func (d *Driver) applySpec(ctx context.Context, ref drivers.Ref, p resourceDir, 
 	if err = errors.Join(err, keepSlots(ctx, ref, p, r, c, standby)); standby {
 		d.compareLibraries(ctx, ref, p, r.Source, c)
 	}
+	if len(r.Volumes) > 0 { // earlier releases also listed those of complete data
+		err = errors.Join(err, r.forgetVolumes(p, linkedVolumes(p.Data())))
+	}
 	if r.Writer {
 		err = errors.Join(err, renumberEpochTable(ctx, c))
 	}
