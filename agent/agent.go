@@ -35,6 +35,7 @@ import (
 	"github.com/forestall/forestall/agent/internal/grouphistory"
 	"github.com/forestall/forestall/agent/internal/handover"
 	"github.com/forestall/forestall/agent/internal/identity"
+	"github.com/forestall/forestall/agent/internal/keptfiles"
 	"github.com/forestall/forestall/agent/internal/logs"
 	"github.com/forestall/forestall/agent/internal/monitoring"
 	"github.com/forestall/forestall/agent/internal/outbox"
@@ -133,6 +134,7 @@ type Agent struct {
 	monitoring  *monitoring.Sources
 	histories   *grouphistory.Keeper
 	sampler     *sampler.Sampler
+	keptFiles   *keptfiles.Inventory
 
 	// The following fields are set by run, before it starts the goroutines that use them.
 	guardian    Guardian
@@ -210,6 +212,7 @@ func newAgent(ctx context.Context, cfg Config, parts Parts) (_ *Agent, err error
 	a.shutdown = shutdown.Load(a.dir, a.log)
 	a.advice = advice.NewCache(a.assignments.Current)
 	a.outbox = outbox.New(parts.Metrics)
+	a.keptFiles = keptfiles.New(a.dir.Path("resources"), a.outbox.Wake, a.log)
 	ec := evidence.Config{Node: cfg.Node, TTL: a.assignments.Current().TTL()}
 	a.evidence = evidence.New(ec)
 	a.recorder = recording.NewDirectory(a.dir.Path("recordings"), cfg.Node, cfg.Record.D())
@@ -299,6 +302,7 @@ func (a *Agent) run(ctx context.Context) error {
 	group.Go(func() error { return a.runner.Run(ctx) })
 	group.Go(func() error { a.restarter.Run(ctx); return nil })
 	group.Go(func() error { a.takeovers.Run(ctx); return nil })
+	group.Go(func() error { a.keptFiles.Run(ctx); return nil })
 	group.Go(func() error { return a.applyAssignments(ctx) })
 	group.Go(func() error { a.failed.repeat(ctx, a.router, a.started); return nil })
 	group.Go(func() error { return a.sampler.Run(ctx) })

@@ -38,6 +38,7 @@ func (a *Agent) newUplink(servers *uplink.Servers) *uplink.Uplink {
 		Host:           a.sampler.HostReport,
 		Forecasts:      a.sampler.Forecasts,
 		Usage:          a.sampler.Usage,
+		KeptFiles:      a.keptFiles.Report,
 		Annotate: func(r *forestallpb.Report) {
 			r.KeysVersion, r.RootWorkloads = a.keys.Version(), a.cfg.rootWorkloads()
 			a.shutdown.Annotate(r)
@@ -118,6 +119,10 @@ func (a *Agent) onTask(t forestall.Task) error {
 		go a.readLogs(t)
 		return nil
 	}
+	if t.Verb == forestall.VerbDiscardKept {
+		go func() { a.outbox.AddTask(a.keptFiles.Discard(t)) }()
+		return nil
+	}
 	return a.shutdown.Submit(a.cfg.Node, t, a.runner.Submit)
 }
 
@@ -126,6 +131,7 @@ func (a *Agent) onTask(t forestall.Task) error {
 func (a *Agent) onTaskUpdate(r forestall.TaskResult) {
 	a.outbox.AddTask(r)
 	if r.Done {
+		a.keptFiles.Refresh()
 		a.watchers.CheckNow(func(forestall.Resource) bool { return true })
 	}
 }

@@ -200,7 +200,7 @@ func (b *benchLeader) runTask(ctx context.Context, as *forestallpb.AssignedResou
 	id := forestall.TaskID(r.GetId() + "-" + string(verb))
 	if err := b.send(&forestallpb.ConnectResponse{Item: &forestallpb.ConnectResponse_Task{Task: convert.Task(forestall.Task{
 		ID: id, Node: "bench-1", Verb: verb, Group: forestall.GroupID(r.GetGroup()), Resource: forestall.ResourceID(r.GetId()), Epoch: 1, Spec: as.GetSpec(),
-		Tier: forestall.Hot, Timeout: forestall.Duration(30 * time.Second),
+		Tier: forestall.Hot, Timeout: forestall.Duration(30 * time.Second), DiscardData: true,
 	})}}); err != nil {
 		return "", err
 	}

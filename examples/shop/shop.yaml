@@ -8,6 +8,7 @@ workload: shop
 driver: process
 writer_policy: multi
 home: east
+scratch_data: true
 caller_timeout: 500ms
 process:
   command: ["${kit}/shop", serve, --listen, "${address}", --data, "${data}/items", --source, "${source}", --threads, "400"]

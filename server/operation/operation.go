@@ -69,6 +69,8 @@ type View struct {
 	// Round begins the next round of a rollout, unless RoundBlocked gives a reason to wait.
 	Round        fsm.SteerRollout
 	RoundBlocked string
+	// AlwaysDeletes holds the nodes whose agents are not known to keep the files of a removed resource.
+	AlwaysDeletes map[forestall.NodeID]bool
 }
 
 // Contact describes an agent's connection to the leader.
@@ -116,6 +118,8 @@ type Observation struct {
 	Unreplayed  bool               // Received may be less than what is on disk
 	Waits       *forestall.SyncSet // a primary's synchronous standby set; nil if unknown
 	Glass       time.Time          // time of a break-glass promotion; zero if there was none
+	// Report is the latest report of the resource's agent, or nil.
+	Report *forestall.Observed
 }
 
 // Step is what an operation needs next: commands to propose as one request, or tasks
@@ -405,6 +409,7 @@ func (r run) task(verb forestall.TaskVerb, res forestall.Resource, timeout time.
 		Timeout:  forestall.Duration(timeout),
 
 		MinPosition: r.minPosition(verb, res),
+		DiscardData: verb == forestall.VerbDeprovision && r.mayDelete(res),
 	}, res)
 }
 
@@ -443,6 +448,9 @@ func (r run) outcome(t forestall.Task) (res forestall.TaskResult, done bool, fai
 }
 
 func (r run) inFlight(t forestall.Task, res forestall.TaskResult) Step {
+	if why := r.removalDelay(t); why != "" {
+		return wait("%s", why)
+	}
 	s := Step{Tasks: []forestall.Task{t}, Waiting: fmt.Sprintf("%s of %s on %s", t.Verb, t.Resource, t.Node)}
 	switch {
 	case res.Message != "":

@@ -70,6 +70,8 @@ type Config struct {
 	Lift uint64
 	// StillDelegated reports whether the delegation of an assumed group is known to be valid.
 	StillDelegated func(fsm.Delegation) bool
+	// KeepsFiles reports whether the agent of a node honors Task.DiscardData. If it is nil, all do.
+	KeepsFiles func(forestall.NodeID) bool
 }
 
 // Loop holds the in-memory state of one leadership. Everything durable is in the Raft
@@ -147,6 +149,7 @@ func (l *Loop) reconcile(ctx context.Context, groups []forestall.GroupID, unchan
 	}
 	l.recordLag(ctx, groups, now)
 	l.recordPositions(ctx, groups, now)
+	l.recordTraffic(ctx, groups)
 	if len(active) > 0 || len(l.cfg.State().Storms()) > 0 {
 		view.Nodes = l.cfg.Seen.ViewNodes(now)
 		l.assess(ctx, view, active, now)

@@ -144,7 +144,9 @@ func (l *Loop) view(s fsm.State, group forestall.GroupID, tasks ...forestall.Tas
 		v.Connected[n] = l.reporting(n)
 	}
 	v.Unused = unused(v, l.cfg.Seen.LastTraffic(group), l.clock)
+	v.AlwaysDeletes = map[forestall.NodeID]bool{}
 	for _, r := range s.ResourcesOf(group) {
+		v.AlwaysDeletes[r.Node] = l.cfg.KeepsFiles != nil && !l.cfg.KeepsFiles(r.Node)
 		v.Connected[r.Node], v.ShuttingDown[r.Node] = l.reporting(r.Node), l.cfg.Seen.ShuttingDown(r.Node)
 		// Lease expiry proves nothing while the writer may still renew, as during a graceful stop.
 		if r.Phase == forestall.Fencing && s.MayRenew(r.ID, g.Epoch) != nil {
@@ -225,7 +227,7 @@ func (l *Loop) observations(s fsm.State, group forestall.GroupID, tasks ...fores
 // toObservation converts an agent's report. Without a data state, the driver has not confirmed
 // that lease expiry stops the resource, so it counts as unfenceable.
 func toObservation(o forestall.Observed) operation.Observation {
-	s := operation.Observation{Running: o.Running, Ready: o.Ready, At: o.At, Why: o.ReadyWhy, Address: o.Address, CPU: o.CPU, CPUs: o.CPUs, Config: o.Config, Unreplayed: o.Unreplayed}
+	s := operation.Observation{Running: o.Running, Ready: o.Ready, At: o.At, Why: o.ReadyWhy, Address: o.Address, CPU: o.CPU, CPUs: o.CPUs, Config: o.Config, Unreplayed: o.Unreplayed, Report: &o}
 	if o.Glass != nil {
 		s.Glass = o.Glass.At
 	}

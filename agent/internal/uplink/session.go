@@ -36,6 +36,7 @@ type session struct {
 	reported        bool                          // from send only
 	sentHost        *forestall.HostReport         // from send only
 	sentForecasts   *forestallpb.ForecastReport   // from send only
+	sentKept        *forestallpb.KeptReport       // from send only
 	sentUsage       *forestallpb.NodeUsage        // from send only
 	checks          [8]atomic.Pointer[epochCheck] // of the latest reports
 }
@@ -178,6 +179,10 @@ func (s *session) report(seq uint64, p outbox.Batch) error {
 	if s.cfg.Forecasts != nil && s.cfg.Forecasts() != s.sentForecasts {
 		s.sentForecasts = s.cfg.Forecasts()
 		r.Forecasts = s.sentForecasts
+	}
+	if s.cfg.KeptFiles != nil && s.cfg.KeptFiles() != s.sentKept {
+		s.sentKept = s.cfg.KeptFiles()
+		r.Kept = s.sentKept
 	}
 	if s.cfg.Usage != nil && s.cfg.Usage() != s.sentUsage {
 		s.sentUsage = s.cfg.Usage()

@@ -77,6 +77,8 @@ type Config struct {
 	OnAck func(*forestallpb.ReportAck)
 	// OnResultsAcked receives the tasks whose results need not be sent again.
 	OnResultsAcked func(...forestall.TaskID) error
+	// KeptFiles, if set, returns the kept files. They are sent when the pointer changes.
+	KeptFiles func() *forestallpb.KeptReport
 }
 
 // Uplink keeps one stream to the current leader, through a follower if necessary. It sends the outbox

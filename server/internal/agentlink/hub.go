@@ -21,6 +21,7 @@ import (
 	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/forecasts"
+	"github.com/forestall/forestall/server/internal/keptfiles"
 	"github.com/forestall/forestall/server/reconcile"
 )
 
@@ -40,6 +41,8 @@ type Hub struct {
 	ValidEpochs func(context.Context, []forestall.GroupID) []*forestallpb.ValidEpoch
 	// Forecasts holds the long-term forecasts that agents have reported.
 	Forecasts forecasts.Store
+	// Kept holds the kept files that agents have reported in this term.
+	Kept keptfiles.Store
 
 	assigner reconcile.Assigner // used only by Assign
 	resumes  resumePoints       // used only by Assign
@@ -113,6 +116,7 @@ func (hub *Hub) Lead(term uint64) {
 	defer hub.mu.Unlock()
 	hub.term = term
 	hub.assigned, hub.due = 0, nil
+	hub.Kept.Reset()
 	hub.rejections = map[forestall.NodeID]string{}
 	hub.since, hub.traffic = time.Now(), map[forestall.GroupID]*groupTraffic{}
 	if term == 0 {

@@ -28,6 +28,15 @@ func (hub *Hub) refuseUnsupported(sess *session, t forestall.Task, spec forestal
 	return true
 }
 
+// KeepsFiles reports whether the agent of a node is connected and honors Task.DiscardData. Older
+// agents delete the data of every resource that they remove.
+func (hub *Hub) KeepsFiles(node forestall.NodeID) bool {
+	hub.mu.Lock()
+	defer hub.mu.Unlock()
+	sess := hub.sessions[node]
+	return sess != nil && sess.features >= uint32(fsm.PositiveProof)
+}
+
 // omitUnsupportedProbes removes the resources that an older agent would wrongly report as failed.
 func omitUnsupportedProbes(m *forestallpb.Assignment, s fsm.State, features uint32) {
 	if features >= forestall.AgentFeatureVersion {

@@ -140,6 +140,9 @@ func (rd *reportReader) noteHost(r *forestallpb.Report, now time.Time) {
 		rd.evidence.ReportHost(rd.sess.node, convert.FromHostReport(h))
 	}
 	rd.sess.noteUsage(r.GetUsage())
+	if r.GetKept() != nil {
+		rd.Kept.Put(rd.sess.node, r.GetKept())
+	}
 	rd.evidence.ReportFailedChecks(rd.sess.node, failedChecks(rd.state(), r))
 	if r.GetForecasts() != nil {
 		rd.Forecasts.Put(rd.sess.node, r.GetForecasts(), r.GetAt().AsTime(), now)

@@ -16,6 +16,7 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/forecasts"
 	"github.com/forestall/forestall/server/internal/groupstatus"
+	"github.com/forestall/forestall/server/internal/keptfiles"
 	"github.com/forestall/forestall/server/reconcile"
 	"github.com/forestall/forestall/server/scheduler"
 )
@@ -36,6 +37,7 @@ type Config struct {
 	Evidence  *evidence.Store
 	Status    *groupstatus.Cache
 	Forecasts *forecasts.Monitor
+	Kept      *keptfiles.Store
 	Servers   func() ServerHealth
 	// Capacity returns alerts that fire without a delay.
 	Capacity func() []forestall.Alert

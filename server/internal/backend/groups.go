@@ -11,6 +11,7 @@ import (
 	"github.com/forestall/forestall/internal/spec/conf"
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/keptfiles"
 	"github.com/forestall/forestall/server/scheduler"
 )
 
@@ -34,6 +35,9 @@ func (b *Backend) ApplyGroup(ctx context.Context, w rpc.Write, spec forestall.Gr
 	}
 	g, _ := s.Group(spec.ID)
 	out := rpc.Applied{Group: g, Departures: conf.Departures(spec), Warnings: append(warnings, s.LeaseWarnings(g)...)}
+	if warning := keptfiles.Warning(spec, s.ResourcesOf(spec.ID), b.evidence.Observed); warning != "" {
+		out.Warnings = append(out.Warnings, warning)
+	}
 	now := time.Now().UTC()
 	out.Plan = scheduler.Decide(scheduler.NewSnapshot(s, b.evidence.ViewOf(s, spec.ID, now), g, now))
 	return out, nil

@@ -94,7 +94,7 @@ func (p *planner) removeReplaced(g forestall.Group, done Step) Step {
 		if p.inMaintenance(forestall.ScopeResource, string(id)) { // the operator wants to work on it
 			continue
 		}
-		empty := p.View.Seen[id].DataEmpty || r.Phase == forestall.Retiring
+		empty := facts.WithoutFiles(&g.Spec, p.View.Seen[id].DataEmpty) || r.Phase == forestall.Retiring
 		if !exists || (!empty || !p.View.Nodes[r.Node].Connected) && p.Now.Sub(p.View.Since) >= warmUp {
 			continue
 		}

@@ -18,6 +18,8 @@ import (
 	"github.com/forestall/forestall/internal/provider"
 	"github.com/forestall/forestall/scoring/cost"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/facts"
+	"github.com/forestall/forestall/server/internal/keptfiles"
 	"github.com/forestall/forestall/server/scheduler"
 )
 
@@ -45,6 +47,8 @@ type Config struct {
 	View    func(fsm.State, time.Time) scheduler.View
 	Routers func(forestall.GroupID) map[forestall.NodeID]forestall.RouterStatus
 	Commit  func(context.Context, ...fsm.Command) error
+	Kept    *keptfiles.Store
+	Reports facts.Reports
 	// Provider performs the actions of all provider types.
 	Provider provider.Func
 	// Checked receives the results of the periodic provider calls, for the View.

@@ -17,6 +17,7 @@ import (
 	"github.com/forestall/forestall/internal/net/tlsx"
 	"github.com/forestall/forestall/internal/provider"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/keptfiles"
 	"github.com/forestall/forestall/server/scheduler"
 )
 
@@ -79,6 +80,8 @@ func (r *rig) newLeader() {
 		State: r.read, Commit: r.commit, Provider: r.provider, CA: ca.CertificatePEM, Log: slog.New(slog.DiscardHandler),
 		Servers: func() []string { return []string{time.Now().Format("server:0405")} }, // the addresses keep changing
 		View:    r.view,
+		Kept:    &keptfiles.Store{},
+		Reports: func(forestall.ResourceID) (_ forestall.Observed, ok bool) { return },
 		Checked: func(all map[forestall.EnvironmentID]scheduler.ProviderObservation) {
 			r.locked(func() { r.checked = all })
 		},

@@ -21,6 +21,9 @@ const (
 
 // advanceRunning handles a host that is expected to be running (docs/adr/0322).
 func (c *Controller) advanceRunning(ctx context.Context, o observation) {
+	if c.trackKeptFiles(ctx, o.Host) {
+		return
+	}
 	connected := c.connected(o.ID)
 	if connected {
 		o.memory.silentSince = time.Time{}
@@ -97,6 +100,8 @@ func (c *Controller) awaitsOperator(s fsm.State, h fsm.Host) string {
 			return fmt.Sprintf("the autonomy of group %s is not auto", r.Group)
 		case slices.ContainsFunc(v.Seen[r.ID].PassingFrom, func(n forestall.NodeID) bool { return n != h.ID }):
 			return fmt.Sprintf("probes of %s still pass", r.ID)
+		case !c.mayDestroyData(s, g, r):
+			return fmt.Sprintf("the files of %s may have no other copy", r.ID)
 		}
 	}
 	switch {

@@ -103,11 +103,11 @@ func (rep *Replica) leadOnce(ctx context.Context, term uint64, d Duties, kept *t
 	defer rep.Leases.Watchdogs.Store(nil)
 	passes := reconcile.New(reconcile.Config{
 		Term: lift + term, Restarts: kept.restarts, Since: since, Propose: rep.Raft.Propose, ProposeAll: rep.Raft.ProposeAll, State: rep.Raft.State, Seen: rep.Evidence, Leases: leases, Agents: rep.Agents, Power: power, Listener: rep.metrics, Log: rep.Log,
-		Lift: lift, StillDelegated: d.StillDelegated, SelfFenced: watchdogs.Reset, PoweredOff: power.SwitchedOff,
+		Lift: lift, StillDelegated: d.StillDelegated, SelfFenced: watchdogs.Reset, PoweredOff: power.SwitchedOff, KeepsFiles: rep.Agents.KeepsFiles,
 	})
 	hosts := rep.newCapacityController(d, passes.Commit)
 	alerts := alerting.NewMonitor(alerting.Config{
-		Cluster: d.Cluster, Since: since, State: rep.Raft.State, Planner: passes, Evidence: rep.Evidence, Status: &rep.Status,
+		Cluster: d.Cluster, Since: since, State: rep.Raft.State, Planner: passes, Evidence: rep.Evidence, Status: &rep.Status, Kept: &rep.Agents.Kept,
 		Forecasts: &forecasts.Monitor{Store: &rep.Agents.Forecasts, Gauges: rep.metrics.forecasts, Fleet: rep.Fleet},
 		Servers: func() alerting.ServerHealth {
 			health := alerting.ServerHealth{

@@ -130,6 +130,7 @@ export function alertFixes({ name, group, node, subject }: Message<"Alert">): Fi
     case "AgentSilent":
     case "DuplicateAgent":
     case "FenceDeviceFailing":
+    case "FilesKept":
     case "NodeAtRisk":
       return [node ? { label: `Open ${node}`, href: `/nodes/${node}` } : nodes];
     case "EnvironmentLost":

@@ -141,6 +141,9 @@ export function GroupForm({ exists }: { exists: boolean }) {
             help={environments.length === 0 ? "Create one first: forestall environment apply -f FILE" : undefined}
           />
           {!memberLists[driver] && <HostFields field="hosts" />}
+          {(driver === "process" || driver === "libvirt") && (
+            <CheckField field="scratch_data" label="Delete files after a replacement" />
+          )}
           {(driver === "process" || driver === "systemd") && (
             <TextField
               field="start_timeout"

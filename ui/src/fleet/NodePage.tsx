@@ -10,6 +10,7 @@ import { inDatacenter, openDatacenter } from "../api/datacenter";
 import { once, useStatus } from "../api/queries";
 import { GroupLink, Hint, Loaded, Notice, Page, Panel, Status, Time, To, useLastError } from "../components/basics";
 import { DataTable } from "../components/DataTable";
+import { KeptFiles } from "../components/KeptFiles";
 import { Reason } from "../components/Reason";
 import { NodeWatched } from "../components/Watched";
 import { label } from "../format";
@@ -63,6 +64,7 @@ export default function NodePage({ id }: { id: string }) {
           <Details node={node} />
           <NodeUsage node={node} />
           <Instances resources={resources} />
+          <KeptFiles files={node.kept_files} />
           <NodeEvents node={id} />
           <NodeWatched risk={node.risk} watched={watched} />
         </Page>

@@ -7,6 +7,7 @@ import { OperationActions } from "../actions/operations";
 import { hasStatus, type Message } from "../api/client";
 import { useDrivers, useGroup, useHasRole, useOperation, useOperations, useStatus } from "../api/queries";
 import { Hint, Loaded, Notice, Page, Panel, Status, To } from "../components/basics";
+import { KeptFiles } from "../components/KeptFiles";
 import { OperationTimeline } from "../components/OperationTimeline";
 import { ProtectionNotice } from "../components/Plan";
 import { Reason } from "../components/Reason";
@@ -130,6 +131,7 @@ export default function GroupPage({ id }: { id: string }) {
           <div className="columns">
             <Stack>
               <Instances group={group} policy={policy} />
+              <KeptFiles files={group.kept_files} warning={group.data_warning} />
               {/* After an instance has failed, its probes and logs matter more than the prediction. */}
               {!failed && !stopped && <Risk group={group} policy={policy} operations={operations} />}
               {!stopped && <Probes group={id} />}

@@ -5,6 +5,7 @@ kind: service
 driver: process
 writer_policy: multi
 home: east
+scratch_data: true
 process:
   command: [${program}, serve, --listen, "${address}", --data, "${data}"]
   limits: {memory: 256MiB}

@@ -77,6 +77,10 @@ func (d description) draw(w io.Writer) {
 	}
 	render.Replication(w, g.GetResources()...)
 	render.PendingChanges(w, g.GetResources()...)
+	if g.GetDataWarning() != "" {
+		fmt.Fprintf(w, "\nwarning: %s\n", g.GetDataWarning())
+	}
+	render.KeptFiles(w, g.GetKeptFiles())
 	d.drawScores(w)
 	if d.verbose || query.RemedyUnconfirmed(g) {
 		render.Remedies(w, g)

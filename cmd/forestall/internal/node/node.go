@@ -54,7 +54,7 @@ func Command(env *cli.Env) *cobra.Command {
 		return err
 	})
 	remove.Flags().BoolVar(&lost, "lost", false, "confirm that the host is permanently lost, even if its resources still appear reachable")
-	c := cli.Parent("node", "Inspect and remove nodes, the machines that run an agent", "  forestall node list", list, describeCommand(env), adoptCommand(env), powerOnCommand(env), remove, waiveCommand(env))
+	c := cli.Parent("node", "Inspect and remove nodes, the machines that run an agent", "  forestall node list", list, describeCommand(env), adoptCommand(env), powerOnCommand(env), discardFilesCommand(env), remove, waiveCommand(env))
 	c.Long = "A node is any machine whose agent has joined the cluster. Removing a node does not delete the machine. To create or\n" +
 		"destroy a machine through an environment's provider, use forestall host."
 	return c
@@ -98,6 +98,7 @@ func drawNode(w io.Writer, style format.Style, r *forestallpb.GetNodeResponse) {
 		fmt.Fprintln(w, "\nresources")
 		render.Resources(w, r.GetResources())
 	}
+	render.KeptFiles(w, n.GetKeptFiles())
 	drawNodeRisk(w, n)
 	render.WatchedSeries(w, r.GetWatched())
 }

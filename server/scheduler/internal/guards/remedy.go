@@ -14,7 +14,7 @@ import (
 // its data directory, so it can write there although its spec does not name ${data}.
 func WithLocalData(k *situation.Group) *situation.Member {
 	for _, m := range k.Active {
-		if k.In.Status.FreshStart && !(k.Observed(m) && m.Seen.DataEmpty) {
+		if k.In.Status.FreshStart && !k.WithoutFiles(m) {
 			return m
 		}
 	}
@@ -26,7 +26,7 @@ func KeepsLocalData(k *situation.Group, _ situation.Proposal) forestall.Guard {
 	const limit = "an empty data directory, or ${source} to copy it from"
 	if m := WithLocalData(k); m != nil {
 		return situation.NewGuard("source", false, fmt.Sprintf("%s may have files in its data directory, which a new instance would lack", m.ID), limit,
-			"restart in place with forestall group restart "+string(k.In.Spec.ID))
+			"restart in place with forestall group restart "+string(k.In.Spec.ID)+", or set scratch_data: true")
 	}
 	return situation.NewGuard("source", true, "no local data is lost", limit, "")
 }

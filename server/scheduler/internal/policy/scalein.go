@@ -23,7 +23,7 @@ func spareInstance(k *situation.Group) *situation.Member {
 	}
 	sharing := map[forestall.NodeID]int{}
 	for _, m := range k.Active {
-		if sharing[m.Node]++; k.AgentAvailable(m) && !m.Seen.DataEmpty || !k.AgentAvailable(m) && !failed(m) {
+		if sharing[m.Node]++; k.AgentAvailable(m) && !k.WithoutFiles(m) || !k.AgentAvailable(m) && !failed(m) {
 			return nil
 		}
 	}
@@ -81,7 +81,7 @@ func portReserved(k *situation.Group) bool {
 // disposable reports whether m has no data, and is in quarantine only to speed up an undo. A worker
 // must have finished its jobs.
 func disposable(k *situation.Group, m *situation.Member) bool {
-	if !k.In.Status.RollsOut || m.Phase != forestall.Quarantine || m.Claim != "" || !k.AgentAvailable(m) || !m.Seen.DataEmpty {
+	if !k.In.Status.RollsOut || m.Phase != forestall.Quarantine || m.Claim != "" || !k.AgentAvailable(m) || !k.WithoutFiles(m) {
 		return false
 	}
 	if k.In.Status.Worker {
