@@ -22,7 +22,7 @@ const (
 )
 
 // surveyAlerts lists the alerts that a survey raises.
-var surveyAlerts = []string{filesKept, groupUnprotected, predictionBlocked, configRejected, fenceDeviceFailing, archivingFailing, archiveGap, backupOverdue}
+var surveyAlerts = []string{filesKept, groupUnprotected, predictionBlocked, configRejected, fenceDeviceFailing, archivingFailing, archiveGap, backupOverdue, checksumFailure}
 
 const (
 	surveyEvery = 5 * time.Second
@@ -138,7 +138,7 @@ func (s *surveyor) pass(ctx context.Context, now time.Time) (alerts []forestall.
 		s.cfg.Metrics.survey.pending.DeleteLabelValues(string(id))
 		s.cfg.Metrics.survey.backups.set(id, nil, now)
 	}
-	return slices.Concat(alerts, s.fenceAlerts(state, now), s.keptAlerts(state, now))
+	return slices.Concat(alerts, s.fenceAlerts(state, now), checksumAlerts(state, s.cfg.Evidence.Observed), s.keptAlerts(state, now))
 }
 
 // fenceAlerts returns an alert for each node with a fence device or watchdog that failed its last use.
