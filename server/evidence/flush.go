@@ -38,8 +38,9 @@ type progress struct {
 	lag     []lagSample
 
 	// advancedAfter is the earliest time at which the last progress can have happened. After a gap in
-	// the standby's reports, that is long before Flush.At.
+	// the reports of the standby or the primary, that is long before Flush.At.
 	advancedAfter time.Time
+	targetAt      time.Time // when the primary reported target
 }
 
 // Flush returns the flush progress of a standby.
@@ -71,13 +72,14 @@ func (g *group) noteFlush(o forestall.Observed) {
 	}
 	p, known := g.progress[o.Resource]
 	if !known {
-		p.At, p.target = o.At, g.written
+		p.At, p.target, p.targetAt = o.At, g.written, g.writtenAt
 	}
 	switch {
 	// A ready standby is within the lag limit, so any advance of its replication position counts
 	// as progress.
 	case g.streams(d) && (!d.Received.Less(p.target) || known && o.Ready && p.highest.Less(d.Received)):
-		p.Flush, p.target, p.advancedAfter = Flush{Flushing: true, At: o.At}, g.written, p.At
+		p.Flush, p.advancedAfter = Flush{Flushing: true, At: o.At}, p.targetAt
+		p.target, p.targetAt = g.written, g.writtenAt
 	case d == nil && o.Running != "no": // it may still flush while it cannot be queried
 		p.Flushing = false
 	case min(o.At.Sub(p.At), g.writtenAt.Sub(p.At)) >= stalledAfter:

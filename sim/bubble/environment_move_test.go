@@ -405,6 +405,11 @@ func TestEnvironmentFailoverAcceptsDataLossIfGroupSpecAllowsIt(t *testing.T) {
 		r.request(moveRequest(forestall.Failover))
 		r.report("succeeded")
 		r.wantIn("west", "async")
+		for op := range r.State().History("async") {
+			if op.Manual != nil && op.Manual.AcceptDataLoss {
+				t.Errorf("%s may promote a standby that lacks any number of writes", op.ID)
+			}
+		}
 	})
 }
 

@@ -52,7 +52,7 @@ func TestLossOf(t *testing.T) {
 		{"so is that of an earlier primary", []change{formerPrimary}, LossUnbounded, OtherCause},
 		{"or those since it stopped replicating, which the crashed primary has", []change{behind, crashed}, LossUnbounded, Lagging},
 		{"or which a lost primary has", []change{behind, func(p *Promotion) { p.Primary.Condition = Condition{} }}, LossUnbounded, Lagging},
-		{"an isolated primary has no clients meanwhile", []change{behind, func(p *Promotion) { p.Primary.Process, p.Primary.Reach = Running, Isolated }}, LossRecent, OtherCause},
+		{"or which a primary acknowledged before it was isolated", []change{behind, func(p *Promotion) { p.Primary.Process, p.Primary.Reach = Running, Isolated }}, LossUnbounded, Lagging},
 		{"a primary whose disk was rolled back has nothing newer", []change{outdated}, LossNone, OtherCause},
 		{"but a standby whose host is lost may have", []change{outdated, func(p *Promotion) { p.Members[2].Condition = Condition{} }}, LossRecent, OtherCause},
 		{"writes that were only in memory are already gone", []change{inMemory, crashed, lagging}, LossNone, OtherCause},
