@@ -25,13 +25,14 @@ func WithoutFiles(spec *forestall.GroupSpec, empty bool) bool {
 func MayDelete(s fsm.State, m forestall.Resource, reports Reports, now time.Time) bool {
 	g, _ := s.Group(m.Group)
 	op, _ := s.Operation(g.Operation)
-	e := disposal.Evidence{Consented: g.Spec.ScratchData || g.Deleting && fsm.HandBackMode(op) == ""}
+	database := g.Spec.Capabilities().HoldsData
+	e := disposal.Evidence{Consented: g.Spec.ScratchData && !database || g.Deleting && fsm.HandBackMode(op) == ""}
 	if own, _ := reports(m.ID); g.Recovery == nil && own.Glass == nil && !m.Diverged && !m.IsActive() {
-		e.Empty = hadNoClients(&g.Spec, m) && (fsm.FreshStart(g.Spec) || len(g.Route.Endpoints) == 0)
+		e.Empty = hadNoClients(&g.Spec, m) && (fsm.FreshStart(g.Spec) && !database || len(g.Route.Endpoints) == 0)
 		e.Contained = slices.ContainsFunc(s.ResourcesOf(m.Group), func(active forestall.Resource) bool {
 			seen, _ := reports(active.ID)
 			live := active.IsActive() && active.Phase == forestall.Steady && active.Health != forestall.HealthFailed && seen.Running == "yes" && Recent(seen.At, now)
-			if !live || !g.Spec.Capabilities().HoldsData {
+			if !live || !database {
 				return live && hadNoClients(&g.Spec, m)
 			}
 			return primaryContains(s, g, seen, m, own)
