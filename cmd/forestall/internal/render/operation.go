@@ -108,12 +108,18 @@ func RevertHint(r *forestallpb.GetGroupResponse) string {
 	return ""
 }
 
-// LastError describes the error of the newest operation, or returns "" if it has none. The
-// operations must be sorted newest first.
+// LastError describes the error of the newest operation, or of the step that it is retrying. It returns
+// "" if there is none. The operations must be sorted newest first.
 func LastError(operations []*forestallpb.Operation) string {
-	if len(operations) == 0 || operations[0].GetError() == "" {
+	if len(operations) == 0 {
 		return ""
 	}
 	o := operations[0]
+	if o.GetError() == "" {
+		if steps := o.GetSteps(); o.GetEndedAt() == nil && len(steps) > 0 && steps[len(steps)-1].GetAttempts() > 1 {
+			return fmt.Sprintf("%s is retrying after %s", o.GetKind(), steps[len(steps)-1].GetMessage())
+		}
+		return ""
+	}
 	return fmt.Sprintf("%s %s: %s", o.GetKind(), o.GetState(), o.GetError())
 }
