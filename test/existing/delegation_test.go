@@ -47,6 +47,7 @@ var workers = []struct {
 	{name: "shell loop", script: job, fenceable: true},
 	{name: "local podman", script: "exec podman run --cgroups=split" + jobContainer, fenceable: true},
 	{name: "client of Redis", script: "redis-cli -p 7379 blpop q 0 & redis-cli -s /run/lab-redis.sock blpop q 0 &" + job, fenceable: true},
+	{name: "client of PostgreSQL", script: "for at in /tmp 127.0.0.1; do /work/pg/psql -h $at -p 7432 -U postgres -c 'select pg_sleep(60)' || kill $$ & done;" + job, fenceable: true},
 	{name: "client of D-Bus and journald", script: "dbus-monitor --system | systemd-cat &" + job, fenceable: true},
 	{name: "worker that queries the engine first", script: dockerClient + " ps; exec" + job, fenceable: true},
 	{name: "CONTAINER_HOST", script: "CONTAINER_HOST=unix:///run/lab-podman.sock exec podman run" + jobContainer},
@@ -104,6 +105,8 @@ func rerunInHost(t *testing.T) {
 printf 'remote=true\nactive_service="lab"\n[engine.service_destinations.lab]\nuri="unix:///run/lab-podman.sock"\n' | cat /etc/containers/containers.conf - >/work/remote.conf
 printf '[engine.service_destinations.lab]\nuri="tcp://127.0.0.1:7375"\n' >>/etc/containers/containers.conf
 ip route add local 192.0.2.1 dev lo # no interface has it, so it looks remote
+ln -s $(ls -d /usr/lib/postgresql/*/bin | tail -1) /work/pg
+setpriv --reuid=postgres sh -ec '/work/pg/initdb --no-sync /tmp/pg; /work/pg/pg_ctl start -D /tmp/pg -l /tmp/pg/log -o "-k /tmp -p 7432"'
 systemd-run redis-server --port 7379 --unixsocket /run/lab-redis.sock`)
 	_, subtests, _ := strings.Cut(flag.Lookup("test.run").Value.String(), "/")
 	out, err := h.Command(t.Context(), "env", "FORESTALL_IN_SYSTEMD_LAB=1", self, "-test.v", "-test.run", t.Name()+"/"+subtests).CombinedOutput()

@@ -11,10 +11,10 @@ test-existing-short: ## Run test-existing with a fast traffic ramp and no wait f
 test-existing test-existing-short: deps-existing build
 	$(EXISTING) -parallel 4 -run 'Nginx|Router' $(if $(filter %-short,$@),-short)
 
-test-podman: deps-existing build ## Fence single writers in Podman containers, and detect work that Docker or another daemon runs (root, 10 minutes)
+test-podman: deps deps-existing build ## Fence single writers in Podman containers, and detect work that Docker or another daemon runs (root, 10 minutes)
 	@tools/apt-get.sh podman:podman runc:runc busybox:busybox-static curl:curl
 	@tools/unstarted.sh /usr/sbin/dockerd:docker.io:docker /usr/bin/containerd:containerd:containerd /usr/bin/supervisord:supervisor:supervisor \
-		/usr/sbin/sshd:openssh-server:ssh /usr/bin/redis-server:redis-server:redis-server
+		/usr/sbin/sshd:openssh-server:ssh
 	$(EXISTING) -run 'Podman|Daemon'
 
 demo-network: deps-existing build ## Move traffic off a degrading FRR router; print the loss with and without prediction (root, 5 minutes)
