@@ -7,16 +7,18 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/analysis/losscheck"
 )
 
 // World is the true state of every workload in a simulated fleet. Unlike Driver, it
 // imitates each driver of this release, and it respects the network and the hosts' power.
-// It records two writers at once and the loss of an acknowledged write. It is safe for
-// concurrent use.
+// It records two writers at once, a promotion that loses more than the policy allows, and the
+// destruction of the last copy of any data. It is safe for concurrent use.
 //
 // A location is a node's name, or any other name that reaches knows.
 type World struct {
 	reaches func(from, to string) bool
+	began   time.Time
 	memory  sync.Map // forestall.Bytes, by location
 
 	mu        sync.Mutex // guards the fields below, and those of every instance and workload
@@ -28,6 +30,7 @@ type World struct {
 	serial    int // source of process IDs, ports and guest addresses
 
 	impairmentOf func(forestall.GroupID, Instance) Impairment // may be nil
+	reporting    func(location string) bool                   // may be nil
 }
 
 // placement identifies an instance by location and resource ID. A VM has an instance on each
@@ -48,6 +51,7 @@ type Instance struct {
 	Broken   bool // it cannot start
 	Active   bool // it was activated and not fenced since
 	// Command is the command line with which a process was last started. One that ends in --crash fails.
+	// One with --store keeps what clients send in its data directory.
 	Command string
 
 	// The remaining fields apply to databases.
@@ -62,9 +66,11 @@ func (i Instance) Responds() bool { return i.PID != 0 && !i.Hung && !i.Resting }
 
 type instance struct {
 	Instance
-	workload *workload
-	epoch    uint64
-	checked  forestall.Position // at the previous status check
+	workload   *workload
+	epoch      uint64
+	checked    forestall.Position // at the previous status check
+	streamedAt time.Time          // when a standby was last connected to its source; zero after a stop
+	hasFiles   bool               // a service has stored its clients' data
 	// incoming is set for a VM that was migrated to this node and has not run here yet.
 	// stoppedHere is set if the hypervisor has a record that the VM stopped on it, and
 	// interrupted if the VM stopped before a reboot of the host.
@@ -96,6 +102,8 @@ type workload struct {
 	timeline       uint32
 	acknowledged   uint64
 	acknowledgedAt time.Time
+	history        losscheck.History
+	lossAccepted   bool
 	waitsSince     time.Time
 	violations     []string
 	kills          int
@@ -105,7 +113,7 @@ type workload struct {
 // locations. It must not call the world.
 func NewWorld(reaches func(from, to string) bool) *World {
 	return &World{
-		reaches: reaches, off: map[string]bool{}, workloads: map[forestall.GroupID]*workload{},
+		reaches: reaches, began: time.Now(), off: map[string]bool{}, workloads: map[forestall.GroupID]*workload{},
 		placed: map[placement]*instance{}, addresses: map[string]*instance{}, watchers: map[placement][]chan struct{}{},
 	}
 }
@@ -139,6 +147,7 @@ func (w *World) create(spec forestall.GroupSpec, id forestall.ResourceID, locati
 }
 
 func (w *World) remove(i *instance) {
+	w.checkRemoval(i)
 	w.stop(i)
 	i.workload.instances = slices.DeleteFunc(i.workload.instances, func(other *instance) bool { return other == i })
 	delete(w.placed, placement{i.Location, i.ID})
@@ -159,6 +168,7 @@ func (w *World) stop(i *instance) {
 	// A paused standby VM remains a valid standby after it stops, because it can be booted. A
 	// frozen process does not.
 	i.PID, i.Hung, i.Resting, i.stoppedHere = 0, false, i.Resting && i.workload.spec.Libvirt != nil, true
+	i.streamedAt = time.Time{}
 	for _, c := range w.watchers[placement{i.Location, i.ID}] {
 		select {
 		case c <- struct{}{}:

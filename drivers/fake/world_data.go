@@ -2,18 +2,30 @@ package fake
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
 )
 
-// Write performs one write on every database primary that responds, even one that is cut
-// off, because clients may be on its side of a partition.
+// receiverTimeout is how long a standby takes to notice that its source has gone silent.
+const receiverTimeout = 10 * time.Second
+
+// Write performs one write on every database primary and active service that responds, even one
+// that is cut off, because clients may be on its side of a partition.
 func (w *World) Write() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, l := range w.workloads {
-		if p := l.writer; p != nil && p.Active && l.replicated() && w.canWrite(p) {
+		for _, i := range l.instances {
+			i.hasFiles = i.hasFiles || i.Active && i.Responds() && strings.Contains(i.Command, "--store")
+		}
+		p := l.writer
+		writes := p != nil && p.Active && l.replicated() && w.canWrite(p)
+		if !writes || w.reporting != nil && !w.reporting(p.Location) {
+			l.history.Interrupt(time.Since(w.began))
+		}
+		if writes {
 			w.write(p)
 		}
 	}
@@ -31,6 +43,7 @@ func (w *World) write(primary *instance) {
 	if flushed >= primary.Waits.K {
 		l.acknowledged++
 		primary.Has, l.acknowledgedAt = l.acknowledged, time.Now()
+		l.history.Acknowledge(l.acknowledged, time.Since(w.began))
 	}
 	w.replicate(primary)
 }
@@ -44,7 +57,16 @@ func (w *World) upstream(standby *instance) *instance {
 	if p == nil || !p.Active || standby.Active || !standby.Responds() || w.request(standby.Location, standby.Source) != Response {
 		return nil
 	}
+	if w.impairment(standby).ReplicationCut || w.impairment(p).RejectsStandbys {
+		return nil
+	}
 	return p
+}
+
+// awaitsTimeout reports whether the connection of a standby has gone silent, and the standby has not noticed yet.
+func (w *World) awaitsTimeout(standby *instance) bool {
+	reply := w.request(standby.Location, standby.Source)
+	return time.Since(standby.streamedAt) < receiverTimeout && (reply == Silence || reply == Connected || w.impairment(standby).ReplicationCut)
 }
 
 // synchronous returns the connected standbys that the commits of primary wait for.
@@ -86,10 +108,7 @@ func (w *World) promote(i *instance) {
 	if !l.replicated() {
 		return
 	}
-	accepted := l.spec.Policy.AutonomyFor[forestall.Failover] == forestall.Auto && l.spec.Capabilities().Sync.Standbys == 0
-	if i.Has < l.acknowledged && !accepted {
-		l.violate("lost writes: %s was promoted with %d of %d acknowledged writes", i.ID, i.Has, l.acknowledged)
-	}
+	l.checkPromotion(i)
 	l.timeline++
 	i.Position.Timeline, i.Source, i.Has = l.timeline+1, "", l.acknowledged
 }
@@ -109,6 +128,8 @@ func (w *World) observeData(i *instance, o *forestall.Observed) {
 	case i.Active:
 		o.Data.Role = forestall.RoleWriter
 	case w.upstream(i) != nil:
+		o.Data.Source, i.streamedAt = i.Source, time.Now()
+	case w.awaitsTimeout(i):
 		o.Data.Source = i.Source
 	case i.Source != "":
 		o.ReadyWhy = "not replicating from " + i.Source

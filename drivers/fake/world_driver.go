@@ -234,13 +234,17 @@ func (t *task) copyData(ctx context.Context) error {
 	if t.Hung && took == hungTime {
 		t.stop(t.instance)
 	}
-	if t.request(t.node, t.ref.Source) != Response {
+	if t.request(t.node, t.ref.Source) != Response || t.impairment(t.instance).ReplicationCut {
 		return fmt.Errorf("cannot connect to %s", t.ref.Source)
 	}
+	source := t.addresses[t.ref.Source]
+	if t.impairment(source).RejectsStandbys {
+		return fmt.Errorf("%s rejects the login", t.ref.Source)
+	}
+	t.workload.checkDiscard(t.instance)
 	if t.Source != t.ref.Source {
 		t.stop(t.instance)
 	}
-	source := t.addresses[t.ref.Source]
 	t.Source, t.Active = source.Address, false
 	if t.Broken && t.Position.Known() { // it would receive the newer writes only after its start
 		t.Has = min(t.Has, source.Has)
@@ -365,7 +369,7 @@ func (d nodeDriver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Obs
 	defer d.mu.Unlock()
 	t := &task{nodeDriver: d, instance: d.find(ref), ref: ref}
 	o := forestall.Observed{Resource: ref.Resource, Running: "no", ReadyWhy: "not running"}
-	o.DataEmpty = ref.Spec.Process != nil && ref.Spec.Process.DataSubdir == ""
+	o.DataEmpty = ref.Spec.Process != nil && ref.Spec.Process.DataSubdir == "" && (t.instance == nil || !t.hasFiles)
 	if t.instance == nil {
 		return o, nil
 	}

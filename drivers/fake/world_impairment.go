@@ -17,6 +17,9 @@ type Impairment struct {
 	NoUplink     bool          // only its own host reaches a VM
 	NoStorage    bool          // a VM's host cannot use its disks, so it is paused
 	Unobservable bool          // it works, but its probes cannot assess it
+
+	ReplicationCut  bool // the packets between a standby and its source are dropped
+	RejectsStandbys bool // a database rejects the logins of its standbys
 }
 
 // Impair sets the function that returns an instance's current impairment. That function must

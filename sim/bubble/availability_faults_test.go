@@ -14,13 +14,15 @@ import (
 func (c *availabilityCheck) perform(step faultStep) (repair func()) {
 	g := c.watched[step.group]
 	target, found := g.aim(step)
-	if !found {
+	if !found && step.kind != leaderPower {
 		c.note("no target for %s in %s", step.kind, g.spec.ID)
 		return func() {}
 	}
 	switch step.kind {
 	case instanceCrash, instanceCrashes, instanceHang, instanceBreak:
 		repair = c.hitInstance(step, g, target)
+	case receiverStall, replicationCut, loginRejection:
+		repair = c.hitReplication(step, g, target)
 	default:
 		repair = c.hitLocations(step, c.named[target.Location])
 	}
@@ -102,7 +104,7 @@ func (c *availabilityCheck) hitLocations(step faultStep, at *location) (repair f
 			}
 			for _, p := range hit {
 				switch step.kind {
-				case hostPower, hostsPower, serversPower:
+				case hostPower, hostsPower, serversPower, leaderPower:
 					p.unpowered += by
 				case hostIsolation, hostsIsolation:
 					p.isolated += by
@@ -148,6 +150,8 @@ func (c *availabilityCheck) locationsOf(step faultStep, at *location) (hit []*lo
 			chosen = p.server == nil && p.name != clientLocation
 		case serversPower:
 			chosen = p.server != nil
+		case leaderPower:
+			chosen = p.server != nil && p.server == c.Leader()
 		default:
 			chosen = p == at
 		}

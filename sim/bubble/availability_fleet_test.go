@@ -75,6 +75,7 @@ func startFleet(t *testing.T, l layout) *simulatedFleet {
 	dir := memoryDir(t)
 	f := &simulatedFleet{layout: l, named: map[string]*location{}, fenceDir: filepath.Join(dir, "fence"), isolatedSites: map[string]int{}, darkSite: map[string]int{}}
 	f.world, f.slots = fake.NewWorld(f.reaches), max(8, 6*len(l.groups)/l.hostsEach)
+	f.world.SetReporting(f.reportsToLeader)
 	f.add(clientLocation, clientLocation)
 	for i, env := range []string{"control", "east", "west"} {
 		if i == 0 || l.threeServers {
@@ -251,6 +252,12 @@ func (f *simulatedFleet) powerOffRequests() (hosts []*location) {
 // usable reports whether clients can reach a location.
 func (f *simulatedFleet) usable(p *location) bool {
 	return p.running && f.reaches(clientLocation, p.name)
+}
+
+// reportsToLeader reports whether a host is managed, and a running server that it reaches has been elected.
+func (f *simulatedFleet) reportsToLeader(host string) bool {
+	s := f.Leader()
+	return s != nil && f.named[string(s.ID)].running && f.reaches(host, string(s.ID)) && f.managed(f.named[host])
 }
 
 // managed reports whether p is a host that clients can reach, and whose agent reaches a

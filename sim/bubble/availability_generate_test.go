@@ -54,6 +54,10 @@ const (
 	environmentContact   faultKind = "servers lose contact with an environment"
 	fleetContact         faultKind = "servers lose contact with all hosts"
 	serversPower         faultKind = "power loss of all servers"
+	leaderPower          faultKind = "power loss of the leader"
+	receiverStall        faultKind = "standbys stop receiving but stay ready"
+	replicationCut       faultKind = "cut of replication links"
+	loginRejection       faultKind = "rejection of the standbys' logins"
 )
 
 // onlyContact reports whether the fault only cuts agents off from the servers, and leaves the

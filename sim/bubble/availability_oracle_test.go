@@ -7,6 +7,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers/fake"
+	"github.com/forestall/forestall/internal/analysis/losscheck"
 )
 
 // This file is the oracle that decides whether a group must be available. It uses only the
@@ -61,6 +62,8 @@ type groupTruth struct {
 	// startable maps each host on which a VM could be started to the time when the servers last
 	// reached it. The time is zero if the servers cannot have told that host to start the VM.
 	startable map[string]time.Time
+	// rejectsStandbys is true while no standby can log in to any primary.
+	rejectsStandbys bool
 }
 
 func (g groupTruth) single() bool     { return g.spec.WriterPolicy != forestall.Multi }
@@ -283,11 +286,14 @@ func (g groupTruth) promotable() string {
 	// stopped standby has missed. A stopped standby without persistence has no data left. The
 	// documented limit of 10 s is measured between the primary's reports or, for a stopped
 	// standby, between the detections of the two failures.
-	recent := settleTime - reportTime
+	recent := losscheck.Limit - reportTime
 	if best.PID == 0 {
-		recent = settleTime - electionTime
+		recent = losscheck.Limit - electionTime
 	}
 	current := !best.Resting && g.Acknowledged-best.Has <= uint64(recent/checkInterval) && (best.PID != 0 || !g.spec.Capabilities().Volatile)
+	if lag := uint64(g.spec.Policy.OnFailure.MaxLag); lag > 0 && g.Acknowledged-best.Has > lag {
+		current = false
+	}
 	accepted := current && g.spec.Capabilities().Sync.Standbys == 0 && g.spec.Policy.AutonomyFor[forestall.Failover] == forestall.Auto
 	if best.ID == "" || !lossless && !accepted || !g.canAcknowledge(best) {
 		return ""
@@ -308,7 +314,7 @@ func (g groupTruth) canAcknowledge(primary fake.Instance) bool {
 			hosts = append(hosts, i.Location)
 		}
 	}
-	return len(hosts) >= sync.Standbys
+	return len(hosts) >= sync.Standbys && !g.rejectsStandbys
 }
 
 // lacking describes which of its declared instances and standbys the group is missing, or

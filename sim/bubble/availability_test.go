@@ -27,7 +27,7 @@ func TestGeneratedFleets(t *testing.T) {
 	for seed := *fleetSeed; seed < *fleetSeed+*fleetScenarios; seed++ {
 		t.Run(fmt.Sprint("seed-", seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s := generateScenario(seed)
+				s := generateScenario(seed).endangerData(seed)
 				c := newAvailabilityCheck(t, s.layout)
 				c.run(s.steps)
 			})

@@ -184,6 +184,7 @@ func TestAsynchronousFailoverRespectsLagLimit(t *testing.T) {
 					z.Dial()
 					q := operationRequest(forestall.Failover)
 					q.AcceptDataLoss = true
+					z.world.AcceptDataLoss("db")
 					z.Order(q)
 					z.Until(time.Minute, "the manual failover", func() bool { return z.db().Writer.Location == "west-1" })
 				}
