@@ -199,9 +199,9 @@ func (n *node) observeDatabase(r forestall.Resource, at time.Time, evs []foresta
 			o.Ready, o.ReadyWhy = true, "initialized; the group has no primary yet"
 		case source == nil:
 			o.ReadyWhy = "no replication source"
-		case !d.streaming():
+		case !d.streaming() && !d.awaitsTimeout():
 			o.ReadyWhy = "not receiving WAL"
-		case source.branch != d.branch || source.at > d.at+8:
+		case d.streaming() && d.stalled <= w.now && (source.branch != d.branch || source.at > d.at+8):
 			o.ReadyWhy = "behind"
 		default:
 			o.Ready, o.ReadyWhy, o.Data.Source = true, "standby", source.address()

@@ -105,7 +105,7 @@ func (b *groupModel) possibleWriter() *database {
 		}
 	}
 	lossless := b.covered.K > 0 && confirmed > len(b.covered.Members)-b.covered.K
-	accepted := w.cfg.Operator || b.spec.Postgres.Sync == 0 && b.spec.Policy.AutonomyFor[forestall.Failover] == forestall.Auto
+	accepted := w.cfg.Operator || best != nil && b.spec.Postgres.Sync == 0 && b.spec.Policy.AutonomyFor[forestall.Failover] == forestall.Auto && b.withinLossLimit(best)
 	if best == nil || !lossless && !accepted || !b.canAcknowledge(best) {
 		return nil
 	}
@@ -161,7 +161,7 @@ func (b *groupModel) replaceable(d *database) bool {
 func (b *groupModel) canAcknowledge(d *database) bool {
 	standbys := 0
 	for _, s := range b.dbs {
-		if s != d && s.usable() && s.runs && s.source != "" {
+		if s != d && s.usable() && s.runs && s.source != "" && max(s.stalled, b.rejectsLogins) <= b.w.now {
 			standbys++
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/analysis/losscheck"
 )
 
 // groupModel is the true state of a group's databases and writes, regardless of what the
@@ -30,6 +31,12 @@ type groupModel struct {
 	confirmed   forestall.SyncSet // the synchronous standby set that its agent confirmed last (safety rule 3)
 	outageSince time.Duration     // start of the avoidable outage; 0 if there is none
 	rescued     time.Duration     // when the operator last reacted to an outage
+
+	history losscheck.History
+	// lossAcceptedBefore is the first branch that began after the operator last accepted data loss. That
+	// consent ends with the first write that is acknowledged on it.
+	lossAcceptedBefore int
+	rejectsLogins      time.Duration // no standby can log in to its source until then
 }
 
 func newGroupModel(w *World, s forestall.GroupSpec) *groupModel {
@@ -75,6 +82,8 @@ type database struct {
 	fullAt   time.Duration                  // when its disk will be full; 0 if it is not filling
 	full     time.Duration                  // its disk is full until then
 	slow     time.Duration                  // its disk is slow until then
+	stalled  time.Duration                  // it receives nothing until then, but reports being ready
+	timesOut time.Duration                  // when it notices that its source has gone silent
 	crashed  time.Duration                  // when it was killed as a streaming standby; 0 after a task for it
 	fenced   bool                           // it is a former writer and needs a replication source
 	ordered  bool                           // a task made it the writer, and no task has fenced it since
@@ -125,6 +134,9 @@ const clients = 16
 // write sends one client write to every database that accepts writes.
 func (b *groupModel) write() {
 	b.checkSingleWriter()
+	if !b.reporting() {
+		b.history.Interrupt(b.w.now)
+	}
 	for _, d := range b.dbs {
 		if !d.writes || !d.active() {
 			continue
@@ -151,7 +163,10 @@ func (b *groupModel) stream(d *database) {
 
 // receive advances standby s to end, provided that its log is a prefix of the sender's.
 func (b *groupModel) receive(s, d *database, end point, timeline uint32) {
-	if s.source != d.id || s.writes || !s.active() || !b.has(end, s.point) {
+	if s.source != d.id || s.writes || !s.active() || !b.has(end, s.point) || b.rejectsLogins > b.w.now {
+		return
+	}
+	if s.timesOut = b.w.now + receiverTimeout; s.stalled > b.w.now {
 		return
 	}
 	s.point, s.timeline = end, timeline
@@ -196,6 +211,7 @@ func (b *groupModel) acknowledge(d *database) {
 			b.w.violate("%s acknowledged a write, but its log lacks writes that were acknowledged earlier", d.id)
 		}
 		b.acked[x.branch], b.newest = x.at, x.branch
+		b.history.Acknowledge(x.at, b.w.now)
 		if b.clientsReach(d.node) {
 			pause := b.w.now - b.ackedAt
 			if b.gap, b.ackedAt = max(b.gap, pause), b.w.now; pause > toleratedPause {
@@ -227,12 +243,10 @@ func (b *groupModel) promote(d *database, planned bool) {
 			continue
 		}
 		lost := int(last.at - kept)
-		switch strict := b.strict(); {
-		case planned:
+		if planned {
 			b.w.violate("the switchover to %s lost %d acknowledged writes", d.id, lost)
-		case strict && !b.manualOperation(): // an operator who requests a failover is warned of possible data loss
-			b.w.violate("the failover to %s lost %d synchronously acknowledged writes", d.id, lost)
 		}
+		b.checkLoss(d, kept)
 		b.w.logf("%d acknowledged writes are lost", lost)
 		b.w.Stats.Lost += lost
 		b.acked[x] = kept

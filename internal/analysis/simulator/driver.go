@@ -50,6 +50,9 @@ func (j *job) drive(ctx context.Context, ref drivers.Ref) (drivers.Result, error
 			return drivers.Result{}, err
 		}
 		x := j.group()
+		if d := j.db(); d != nil {
+			x.group.checkRemoval(d)
+		}
 		x.kill(j.t.Resource)
 		x.group.dbs = slices.DeleteFunc(x.group.dbs, func(d *database) bool { return d.id == j.t.Resource })
 		return drivers.Result{Empty: true, Message: "removed"}, nil
@@ -85,7 +88,7 @@ func (j *job) result(err error) (drivers.Result, error) {
 // database never makes it accept writes.
 func (j *job) start() {
 	if d := j.db(); d != nil && !d.runs && d.full <= j.n.w.now {
-		d.runs, d.writes, d.stopped = true, false, 0
+		d.runs, d.writes, d.stopped, d.timesOut = true, false, 0, 0
 	}
 }
 
@@ -136,10 +139,13 @@ func (j *job) provision(ctx context.Context) error {
 		return err
 	case !there(source) || !there(from):
 		return errors.New("the replication source does not respond")
+	case b.rejectsLogins > w.now:
+		return errors.New("the replication source rejects the login")
 	case d.full > w.now:
 		return errors.New("the disk is full")
 	}
 	if !b.has(source.point, d.point) || d.branch == 0 {
+		b.checkDiscard(d)
 		d.point, d.timeline = from.point, from.timeline
 	}
 	d.source, d.permit, d.fenced, d.ordered = source.id, false, false, false

@@ -57,13 +57,16 @@ const (
 	AgentRestarted Kind = "agent-restarted"  // the agent gets SIGTERM and is started again later
 	// ToleranceChanged sets policy.on_failure.grace to the fault's duration.
 	ToleranceChanged Kind = "tolerance-changed"
-	ClockStepped     Kind = "clock-stepped" // the wall clock is stepped forward, and later back
+	ClockStepped     Kind = "clock-stepped"    // the wall clock is stepped forward, and later back
+	ReceiverStalled  Kind = "receiver-stalled" // the standbys on a node receive nothing, but report being ready
+	LoginsRejected   Kind = "logins-rejected"  // no standby of the group can log in to its source
 )
 
 // Values of Fault.Node that select a node by its role.
 const (
-	onWriter  = -1
-	onStandby = -2
+	onWriter      = -1
+	onStandby     = -2
+	onLastStandby = -3
 )
 
 // kinds lists the faults that randomFaults chooses from. A repeated entry is more likely.
@@ -78,7 +81,7 @@ type Fault struct {
 	At   time.Duration `json:"at"`  // nanoseconds since the simulation began
 	For  time.Duration `json:"for"` // nanoseconds
 	Kind Kind          `json:"kind"`
-	Node int           `json:"node"` // index of the affected node; -1 for the writer's, -2 for a standby's
+	Node int           `json:"node"` // index of the affected node; -1 for the writer's, -2 and -3 for the first and last standby's
 	// Group is the index of the affected group, in order of ID.
 	Group int `json:"group,omitempty"`
 }
@@ -153,8 +156,12 @@ func (w *World) inject(t Fault) {
 	if t.Node >= 0 {
 		n = w.nodes[t.Node]
 	}
-	if i := slices.IndexFunc(b.dbs, func(d *database) bool { return d.node != n }); t.Node == onStandby && i >= 0 {
-		n = b.dbs[i].node
+	switch standbys := slices.DeleteFunc(slices.Clone(b.dbs), func(d *database) bool { return d.node == n }); {
+	case len(standbys) == 0:
+	case t.Node == onStandby:
+		n = standbys[0].node
+	case t.Node == onLastStandby:
+		n = standbys[len(standbys)-1].node
 	}
 	w.injected = w.now
 	w.Stats.Faults[string(t.Kind)]++
@@ -279,6 +286,12 @@ func (w *World) inject(t Fault) {
 		for d := range n.databases() {
 			d.slow = until
 		}
+	case ReceiverStalled:
+		for d := range n.databases() {
+			d.stalled = until
+		}
+	case LoginsRejected:
+		b.rejectsLogins = until
 	case ServerDisk:
 		if l := w.leader; l != nil {
 			l.diskFailsUntil = until
@@ -439,8 +452,9 @@ func (w *World) Settle(within time.Duration) error {
 		w.elect(time.Second)
 	}
 	for _, b := range w.groups {
+		b.rejectsLogins = 0
 		for _, d := range b.dbs {
-			d.full, d.slow, d.fullAt, d.stopped = 0, 0, 0, min(d.stopped, w.now)
+			d.stalled, d.full, d.slow, d.fullAt, d.stopped = 0, 0, 0, 0, min(d.stopped, w.now)
 		}
 	}
 	until := w.now + within

@@ -26,6 +26,9 @@ func Generate(seed uint64, episodes int) Scenario {
 		s.Faults = append(s.Faults, g.episode(at)...)
 		at += pick(g, 4*time.Minute, 10*time.Minute, 2*time.Hour)
 	}
+	if seed%2 == 0 {
+		s.Faults = append(s.Faults, g.endangerData(at, &s.Specs[0])...)
+	}
 	slices.SortStableFunc(s.Faults, func(a, b Fault) int { return cmp.Compare(a.At, b.At) })
 	return s
 }
@@ -76,6 +79,29 @@ func (g generator) episode(at time.Duration) []Fault {
 	}
 	if g.IntN(4) == 0 {
 		all = append(all, Fault{At: at - 3*time.Second + g.upTo(6*time.Second), For: pick(g, 3*time.Second, 10*time.Second, 30*time.Second), Kind: ToleranceChanged, Node: onWriter})
+	}
+	return all
+}
+
+// endangerData returns faults that make a standby fall behind. Then the primary is lost, sometimes another
+// host too, and the leader changes. It may add a lag limit to spec.
+func (g generator) endangerData(at time.Duration, spec *forestall.GroupSpec) []Fault {
+	if spec.Postgres.Sync == 0 && g.IntN(4) == 0 {
+		spec.Policy.OnFailure.MaxLag = 6
+	}
+	behind := Fault{At: at, For: time.Second + g.upTo(time.Minute), Node: onStandby, Kind: pick(g, ReceiverStalled, ReceiverStalled, Island, LoginsRejected)}
+	all := []Fault{behind}
+	if behind.Kind == LoginsRejected {
+		all[0].For += time.Minute
+		all = append(all, Fault{At: at + g.upTo(behind.For), Node: onStandby, Kind: AnyKilled})
+	}
+	lost := at + all[0].For - time.Millisecond
+	all = append(all, Fault{At: lost, For: 90 * time.Second, Node: onWriter, Kind: pick(g, PowerCut, PowerCut, HostFrozen, Island)})
+	if g.IntN(3) == 0 {
+		all = append(all, Fault{At: lost + g.upTo(15*time.Second), For: time.Minute, Node: onLastStandby, Kind: PowerCut})
+	}
+	for range 1 + g.IntN(3) {
+		all = append(all, Fault{At: lost + g.upTo(30*time.Second), Node: onWriter, Kind: LeaderLost})
 	}
 	return all
 }

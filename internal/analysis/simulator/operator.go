@@ -35,7 +35,9 @@ func (b *groupModel) request(asked scheduler.Request) {
 	w.manualOperations++
 	op := scheduler.StartRequested(d, asked, forestall.OperationID(fmt.Sprintf("ann-%d", w.manualOperations)), w.state)
 	op.Step, op.StepSince = operation.FirstStep(op.Kind), w.time()
-	w.tryCommit(fsm.RecordDecision{Decision: d}, fsm.StartOperation{Operation: op})
+	if w.tryCommit(fsm.RecordDecision{Decision: d}, fsm.StartOperation{Operation: op}) && asked.AcceptDataLoss {
+		b.lossAcceptedBefore = len(b.forks)
+	}
 }
 
 // cancel asks for the running operation to be rolled back.

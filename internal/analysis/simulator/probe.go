@@ -71,7 +71,7 @@ func (n *node) try(kind string, r forestall.Resource) (v probes.Verdict, hangs b
 		return probes.Fail, true
 	case d.writes && d.full > w.now:
 		return probes.Fail, false
-	case !d.writes && !d.streaming():
+	case !d.writes && !d.streaming() && !d.awaitsTimeout():
 		return probes.Inconclusive, false
 	}
 	return probes.Pass, false
@@ -80,7 +80,16 @@ func (n *node) try(kind string, r forestall.Resource) (v probes.Verdict, hangs b
 // streaming reports whether d is connected to the database that it replicates from.
 func (d *database) streaming() bool {
 	s := d.group.db(d.source)
-	return s != nil && s.active() && d.node.w.linked(string(s.node.id), string(d.node.id)) && d.group.has(s.point, d.point)
+	return s != nil && s.active() && d.node.w.linked(string(s.node.id), string(d.node.id)) && d.group.has(s.point, d.point) && d.group.rejectsLogins <= d.node.w.now
+}
+
+// receiverTimeout is how long a standby takes to notice that its source has gone silent.
+const receiverTimeout = 10 * time.Second
+
+// awaitsTimeout reports whether the connection of standby d has gone silent, and d has not noticed yet.
+func (d *database) awaitsTimeout() bool {
+	w, s := d.node.w, d.group.db(d.source)
+	return s != nil && w.now < d.timesOut && (!s.node.active() || s.stopped > w.now || !w.linked(string(s.node.id), string(d.node.id)))
 }
 
 // linked reports whether messages pass between a and b in both directions.

@@ -2,6 +2,7 @@ package simulator
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -118,6 +119,9 @@ func GenerateBursts(seed uint64, bursts int, gap time.Duration) Scenario {
 		s.Specs = append(s.Specs, g)
 	}
 	s.Faults = randomFaults(seed, bursts, 15*time.Second, gap, nodes, groups)
+	if g := (generator{rand.New(rand.NewPCG(seed, 4))}); g.IntN(3) == 0 && bursts > 0 {
+		s.Faults = append(s.Faults, g.endangerData(s.Faults[len(s.Faults)-1].At+2*time.Minute, &s.Specs[0])...)
+	}
 	if half := len(s.Faults) / 2; s.Rules != 0 {
 		s.Faults = slices.Insert(s.Faults, half, Fault{At: s.Faults[half].At, Kind: Upgraded, Node: -1})
 	}

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/forestall/forestall/internal/analysis/losscheck"
 	"github.com/forestall/forestall/server/evidence"
 )
 
@@ -73,7 +74,7 @@ func (b *groupModel) steady() bool {
 	for _, d := range b.dbs {
 		switch s := b.db(d.source); {
 		case !d.active():
-		case d.fullAt > 0, d.slow > b.w.now, d.writes && len(d.waiting) > 0 && len(d.waiting) < clients:
+		case d.fullAt > 0, d.slow > b.w.now, d.awaitsTimeout(), d.writes && len(d.waiting) > 0 && len(d.waiting) < clients:
 			return false
 		case s != nil && s.writes && s.active() && s.point != d.point && b.has(s.point, d.point) && b.w.reaches(string(s.node.id), string(d.node.id)):
 			return false
@@ -136,6 +137,9 @@ func (b *ticker) count(now time.Duration) int {
 // fastForward applies n writes up to time next, including their replication and
 // acknowledgement.
 func (b *groupModel) fastForward(n uint64, next time.Duration) {
+	if !b.reporting() {
+		b.history.Interrupt(next)
+	}
 	for _, d := range b.dbs {
 		if !d.writes || !d.active() || d.full > b.w.now || len(d.waiting) > 0 {
 			continue
@@ -155,6 +159,9 @@ func (b *groupModel) fastForward(n uint64, next time.Duration) {
 				b.ackedAt = next
 			}
 			b.w.Stats.Writes += int(n)
+			for ago := min(n, uint64(2*losscheck.Limit/b.w.cfg.Writes)+1); ago > 0; ago-- { // earlier times do not matter
+				b.history.Acknowledge(last+n-ago+1, next-time.Duration(ago-1)*b.w.cfg.Writes)
+			}
 		}
 		d.at += n
 	}
