@@ -23,6 +23,7 @@ type database struct {
 	fronts []string // the group's address at each router
 
 	tolerance time.Duration
+	temporary bool // it exists for one round, and has no backups
 }
 
 // workload is the clients of one database during one round.

@@ -24,6 +24,8 @@ type engine interface {
 	busySession(ctx context.Context, w *world, address string) (work func(context.Context), err error)
 	// exhaustLog fills the victim's disk, and returns once the victim cannot extend its log.
 	exhaustLog(ctx context.Context, w *world, primary, victim *forestallpb.Resource) error
+	// admitStandbys allows or denies the logins of standbys to a primary. Open sessions continue.
+	admitStandbys(ctx context.Context, w *world, primary *forestallpb.Resource, admit bool) error
 	// blockReplay makes replay on each standby wait for a client. The caller must call release, even
 	// after an error.
 	blockReplay(ctx context.Context, w *world, primary *forestallpb.Resource, standbys []*forestallpb.Resource) (release func() error, err error)

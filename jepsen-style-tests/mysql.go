@@ -69,6 +69,21 @@ func (mysql) exhaustLog(ctx context.Context, w *world, _, victim *forestallpb.Re
 	return nil
 }
 
+func (m mysql) admitStandbys(ctx context.Context, w *world, primary *forestallpb.Resource, admit bool) error {
+	c, err := mysqllogin.Open(ctx, mysqllogin.Login{Address: m.socket(w, primary), User: "root"})
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	if err := c.Exec(ctx, "SET sql_log_bin = 0"); err != nil {
+		return err
+	}
+	if admit {
+		return c.Exec(ctx, "ALTER USER forestall_replica ACCOUNT UNLOCK")
+	}
+	return c.Exec(ctx, "ALTER USER forestall_replica ACCOUNT LOCK")
+}
+
 // blockReplay locks the clients' table, as a dump does.
 func (m mysql) blockReplay(ctx context.Context, w *world, _ *forestallpb.Resource, standbys []*forestallpb.Resource) (func() error, error) {
 	var sessions []*mysqllogin.Conn

@@ -51,6 +51,8 @@ type nemesis struct {
 	// inject injects the fault into a healthy cluster. It returns the target's name and a
 	// function that removes the fault, which is nil only if nothing was injected.
 	inject injector
+	// setUp, if set, starts a group for the round with the given number. That group replaces inject.
+	setUp func(ctx context.Context, w *world, number int) (temporaryGroup, error)
 }
 
 // failover exceeds the time that a database failover takes: the tolerance, the rest of the
@@ -149,13 +151,7 @@ func nemeses(e engine) []nemesis {
 
 		// Faults of the database nodes.
 		{name: e.driver() + "-kill", description: "SIGKILL of every database server's main process on the primary's host", inject: writer(func(w *world, h string) (func() error, error) {
-			all, err := w.hosts[h].Processes()
-			for _, p := range all {
-				if main, _ := e.process(local.Command(p.Pid)); main {
-					err = errors.Join(err, p.Signal(syscall.SIGKILL))
-				}
-			}
-			return nothing, err
+			return nothing, w.killDatabases(h, "")
 		})},
 		{name: "agent-kill", description: "SIGKILL of the primary's agent", inject: writer(func(w *world, h string) (func() error, error) {
 			w.Agents[h].Kill()
@@ -182,10 +178,22 @@ func nemeses(e engine) []nemesis {
 		{name: "node-disk-hung", description: "writes to the primary's disk hang", lasts: failover, inject: writer(func(w *world, h string) (func() error, error) {
 			return w.hosts[h].Unhang, w.hosts[h].Hang()
 		})},
-	}, replicationFaults(), controlPlaneFaults(), toleratedFaults())
+	}, replicationFaults(), dataFaults(), controlPlaneFaults(), toleratedFaults())
 }
 
 func nothing() error { return nil }
+
+// killDatabases kills the main process of each database server on a host whose command line contains text.
+func (w *world) killDatabases(host, text string) error {
+	all, err := w.hosts[host].Processes()
+	for _, p := range all {
+		command := local.Command(p.Pid)
+		if main, _ := w.engine.process(command); main && strings.Contains(command, text) {
+			err = errors.Join(err, p.Signal(syscall.SIGKILL))
+		}
+	}
+	return err
+}
 
 // none injects no fault.
 func none(context.Context, *world, database, *mathrand.Rand) (string, func() error, error) {

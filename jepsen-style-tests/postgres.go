@@ -36,7 +36,7 @@ func (postgres) setUp(w *world) error {
 func (postgres) spec(w *world, db database) (section, listen, probe string) {
 	section = fmt.Sprintf(`  settings: {max_connections: "100", shared_buffers: 32MB, max_wal_size: 96MB, min_wal_size: 48MB}
   hba: [%q]`, w.hba())
-	if w.backups {
+	if w.backups && !db.temporary {
 		section += "\n  pgbackrest: " + w.stanza(db)
 	}
 	listen = "protocol: postgres"
@@ -106,6 +106,13 @@ func (postgres) exhaustLog(ctx context.Context, w *world, primary, victim *fores
 		}
 	}
 	return fmt.Errorf("%s still writes WAL after %d segments on a full disk", victim.GetId(), segments)
+}
+
+func (postgres) admitStandbys(ctx context.Context, w *world, primary *forestallpb.Resource, admit bool) error {
+	if admit {
+		return w.query(ctx, primary, "ALTER ROLE forestall REPLICATION")
+	}
+	return w.query(ctx, primary, "ALTER ROLE forestall NOREPLICATION")
 }
 
 // blockReplay causes a recovery conflict.

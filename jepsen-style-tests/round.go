@@ -117,6 +117,15 @@ func (s *suite) runRound(ctx context.Context, n nemesis, number int) (r round, e
 	if err := s.world.healthy(ctx, 2*limit); err != nil {
 		return r, fmt.Errorf("before %s: %w", n.name, err)
 	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var temporary temporaryGroup
+	if n.setUp != nil {
+		if temporary, err = n.setUp(ctx, s.world, number); err != nil {
+			return r, fmt.Errorf("set up %s: %w", n.name, err)
+		}
+		n.inject = temporary.injector
+	}
 	db := n.target(s.world.databases, random)
 	r = round{Number: number, Nemesis: n.name, Target: db.id, Began: time.Now()}
 	l, err := s.startLoad(ctx, n, &r)
@@ -151,6 +160,9 @@ func (s *suite) runRound(ctx context.Context, n nemesis, number int) (r round, e
 	l.stop()
 	r.Ended = time.Now()
 	err = s.checkRound(ctx, n, &r, l)
+	if err == nil && n.setUp != nil {
+		err = temporary.finish(ctx, s.world, &r)
+	}
 	if n.switchovers > 0 {
 		r.checkSwitchovers(n.switchovers)
 	}

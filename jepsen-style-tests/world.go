@@ -61,10 +61,7 @@ func build(ctx context.Context, bin, dir string, e engine, seed uint64, ipv6, ba
 	}
 	routers := w.scenario.routers()
 	for _, db := range w.scenario.databases() {
-		for _, name := range routers {
-			db.fronts = append(db.fronts, net.JoinHostPort(w.hosts[name].Address(), db.port))
-		}
-		w.databases = append(w.databases, db)
+		w.databases = append(w.databases, w.withFronts(db))
 	}
 	w.shopAddress = net.JoinHostPort(w.hosts[routers[0]].Address(), shopPort)
 	var err error
@@ -106,10 +103,7 @@ func (w *world) populate(ctx context.Context) error {
 	if err := errors.Join(os.WriteFile(w.secret(), []byte(rand.Text()+"\n"), 0o600), w.engine.setUp(w)); err != nil {
 		return err
 	}
-	router, wildcard := w.hosts[w.scenario.routers()[0]], "0.0.0.0"
-	if router.IPv6 {
-		wildcard = "::"
-	}
+	wildcard := w.wildcard()
 	var specs []string
 	for _, db := range w.databases {
 		specs = append(specs, w.databaseSpec(db, net.JoinHostPort(wildcard, db.port)))
@@ -123,10 +117,7 @@ func (w *world) populate(ctx context.Context) error {
 		return err
 	}
 	for _, db := range w.databases {
-		if err := local.Until(ctx, time.Minute, "table in "+db.id, func(ctx context.Context) (bool, error) {
-			err := w.engine.prepare(ctx, w, db)
-			return err == nil, err
-		}); err != nil {
+		if err := w.prepare(ctx, db); err != nil {
 			return err
 		}
 		if w.backups {
@@ -136,6 +127,30 @@ func (w *world) populate(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// withFronts returns db with its address at each router.
+func (w *world) withFronts(db database) database {
+	for _, name := range w.scenario.routers() {
+		db.fronts = append(db.fronts, net.JoinHostPort(w.hosts[name].Address(), db.port))
+	}
+	return db
+}
+
+// wildcard returns the address on which routers listen.
+func (w *world) wildcard() string {
+	if w.hosts[localcluster.Operator].IPv6 {
+		return "::"
+	}
+	return "0.0.0.0"
+}
+
+// prepare creates the clients' table and account, as soon as db accepts writes.
+func (w *world) prepare(ctx context.Context, db database) error {
+	return local.Until(ctx, time.Minute, "table in "+db.id, func(ctx context.Context) (bool, error) {
+		err := w.engine.prepare(ctx, w, db)
+		return err == nil, err
+	})
 }
 
 // secret returns the databases' password file.
