@@ -147,7 +147,6 @@ func (w *World) create(spec forestall.GroupSpec, id forestall.ResourceID, locati
 }
 
 func (w *World) remove(i *instance) {
-	w.checkRemoval(i)
 	w.stop(i)
 	i.workload.instances = slices.DeleteFunc(i.workload.instances, func(other *instance) bool { return other == i })
 	delete(w.placed, placement{i.Location, i.ID})

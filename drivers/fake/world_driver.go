@@ -235,11 +235,11 @@ func (t *task) copyData(ctx context.Context) error {
 		t.stop(t.instance)
 	}
 	if t.request(t.node, t.ref.Source) != Response || t.impairment(t.instance).ReplicationCut {
-		return fmt.Errorf("cannot connect to %s", t.ref.Source)
+		return drivers.Because(forestall.RepairSource, "", fmt.Errorf("cannot connect to %s", t.ref.Source))
 	}
 	source := t.addresses[t.ref.Source]
 	if t.impairment(source).RejectsStandbys {
-		return fmt.Errorf("%s rejects the login", t.ref.Source)
+		return drivers.Because(forestall.RepairConfiguration, "", fmt.Errorf("%s rejects the login", t.ref.Source))
 	}
 	t.workload.checkDiscard(t.instance)
 	if t.Source != t.ref.Source {
@@ -358,6 +358,7 @@ func (d nodeDriver) Deprovision(ctx context.Context, ref drivers.Ref) (drivers.R
 			t.stop(t.instance)
 			t.Active = false
 		default:
+			t.checkRemoval(t.instance, ref.DiscardData)
 			t.remove(t.instance)
 		}
 		return nil

@@ -34,20 +34,20 @@ func (l *workload) checkPromotion(i *instance) {
 	l.lossAccepted = false
 }
 
-// checkDiscard records a violation if the data of i, which is about to be deleted or overwritten, has no other copy.
+// checkDiscard records a violation if the database i, which is about to be removed or overwritten, has no other copy.
 func (l *workload) checkDiscard(i *instance) {
-	switch covers := func(other *instance) bool { return other != i && other.Has >= i.Has }; {
-	case i.hasFiles:
-		l.violate("last copy destroyed: %s on %s had files that no other instance has", i.ID, i.Location)
-	case i.Has > 0 && !slices.ContainsFunc(l.instances, covers):
+	if i.Has > 0 && !slices.ContainsFunc(l.instances, func(other *instance) bool { return other != i && other.Has >= i.Has }) {
 		l.violate("last copy destroyed: only %s on %s had acknowledged write %d", i.ID, i.Location, i.Has)
 	}
 }
 
 // checkRemoval is like checkDiscard. It also protects the last intact standby while the primary rejects
-// logins, because no new copy can replace it.
-func (w *World) checkRemoval(i *instance) {
+// logins, because no new copy can replace it. A service's files are set aside, unless discard is true.
+func (w *World) checkRemoval(i *instance, discard bool) {
 	l := i.workload
+	if i.hasFiles && discard && !l.spec.ScratchData {
+		l.violate("last copy destroyed: %s on %s had files that no other instance has", i.ID, i.Location)
+	}
 	l.checkDiscard(i)
 	intact := func(s *instance) bool { return s != l.writer && s.Has > 0 && !s.Broken && !s.Hung }
 	if intact(i) && w.impairment(l.writer).RejectsStandbys && !slices.ContainsFunc(l.instances, func(s *instance) bool { return s != i && intact(s) }) {

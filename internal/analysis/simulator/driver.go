@@ -138,11 +138,11 @@ func (j *job) provision(ctx context.Context) error {
 	case err != nil:
 		return err
 	case !there(source) || !there(from):
-		return errors.New("the replication source does not respond")
+		return drivers.Because(forestall.RepairSource, "", errors.New("the replication source does not respond"))
 	case b.rejectsLogins > w.now:
-		return errors.New("the replication source rejects the login")
+		return drivers.Because(forestall.RepairConfiguration, "", errors.New("the replication source rejects the login"))
 	case d.full > w.now:
-		return errors.New("the disk is full")
+		return drivers.Because(forestall.RepairHost, "", errors.New("the disk is full"))
 	}
 	if !b.has(source.point, d.point) || d.branch == 0 {
 		b.checkDiscard(d)
