@@ -80,7 +80,7 @@ func (l layout) serviceWithFiles(r *rand.Rand) (groupPlan, []faultStep) {
 func (c *availabilityCheck) hitReplication(step faultStep, g *watchedGroup, target fake.Instance) (repair func()) {
 	var hit []forestall.ResourceID
 	for _, i := range g.Instances {
-		if !i.Active && (i.ID == target.ID || step.draw%3 == 0) {
+		if !i.Active && (i.ID == target.ID || step.draw%3 > 0) {
 			hit = append(hit, i.ID)
 		}
 	}
