@@ -83,8 +83,9 @@ func TestRecordReleaseData(t *testing.T) {
 	awaitPair(t, north)
 	awaitPairIn(t, north, "cache", time.Minute)
 	if _, err := os.Stat(filepath.Join(release, "drivers/mysql")); err == nil {
-		_, err := north.Apply(t.Context(), fmt.Sprintf(mysqlPair, secret, port(t)))
-		check(err)
+		file := filepath.Join(dir, "orders.yaml")
+		check(os.WriteFile(file, fmt.Appendf(nil, mysqlPair, secret, port(t)), 0o600))
+		cli(north, "group", "apply", "-f", file)
 		awaitPairIn(t, north, "orders", 5*time.Minute)
 	}
 	cli(north, "group", "switchover", "db", "--reason", "release data", "--yes")

@@ -43,7 +43,7 @@ func check(t *testing.T, err error) {
 
 // stored identifies the formats of a release's files.
 type stored struct {
-	format         int // 2 adds federation, audit logs, recordings and scoring models; 3 adds metric history
+	format         int // 2 adds federation, audit logs, recordings and scoring models; 3 adds metric history; 4 adds MySQL state
 	featureVersion uint32
 }
 

@@ -22,6 +22,7 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/mysql"
 	"github.com/forestall/forestall/drivers/postgres"
 	"github.com/forestall/forestall/drivers/process"
 	"github.com/forestall/forestall/drivers/redis"
@@ -33,7 +34,12 @@ import (
 )
 
 // releases lists what each release in tools/releases.txt stores.
-var releases = map[string]stored{"0.1.0": {format: 1, featureVersion: 4}, "0.2.0": {format: 2, featureVersion: 5}, "0.3.0": {format: 3, featureVersion: 6}}
+var releases = map[string]stored{
+	"0.1.0": {format: 1, featureVersion: 4},
+	"0.2.0": {format: 2, featureVersion: 5},
+	"0.3.0": {format: 3, featureVersion: 6},
+	"0.4.0": {format: 4, featureVersion: 7},
+}
 
 func eachRelease(t *testing.T, test func(t *testing.T, a *archive)) {
 	table, err := os.ReadFile("../../../tools/releases.txt")
@@ -44,6 +50,7 @@ func eachRelease(t *testing.T, test func(t *testing.T, a *archive)) {
 			if releases[version].format == 0 {
 				t.Fatal("add this release to the table in this file, and run make release-data")
 			}
+			t.Parallel()
 			test(t, unpack(t, version, releases[version]))
 		})
 	}
@@ -172,12 +179,16 @@ func TestReleasedEpochsAndRoutesLoad(t *testing.T) {
 
 func TestDriversReadReleasedStateFiles(t *testing.T) {
 	eachRelease(t, func(t *testing.T, a *archive) {
-		spec := forestall.GroupSpec{Process: &forestall.ProcessSpec{}, Postgres: &forestall.PostgresSpec{}, Redis: &forestall.RedisSpec{}}
+		spec := forestall.GroupSpec{Process: &forestall.ProcessSpec{}, Postgres: &forestall.PostgresSpec{}, Redis: &forestall.RedisSpec{}, MySQL: &forestall.MySQLSpec{}}
 		for name, driver := range map[string]drivers.Driver{
 			"postgres": postgres.New(postgres.Config{Log: strictLog(t)}),
 			"redis":    redis.New(redis.Config{Log: strictLog(t)}),
 			"process":  process.New(process.Config{Log: strictLog(t)}),
+			"mysql":    mysql.New(mysql.Config{Log: strictLog(t)}),
 		} {
+			if name == "mysql" && a.format < 4 {
+				continue
+			}
 			for _, file := range a.files(t, "*/*/resources/*/"+name+".json") {
 				dir := filepath.Dir(file)
 				o, err := driver.Monitor(t.Context(), drivers.Ref{Resource: forestall.ResourceID(filepath.Base(dir)), Dir: dir, Spec: spec})
