@@ -13,10 +13,38 @@ const sameFailureWindow = 10 * time.Second
 
 // Successor reports whether r is a standby that may replace its failed primary without being
 // ready: a synchronous one (see [State.IsOrphanedSyncStandby]), or an asynchronous one whose
-// data loss is accepted. flushing tells whether r has kept up with the primary's log, however
+// data loss is accepted or whose primary has older data. flushing tells whether r has kept up with the primary's log, however
 // far its replay lags.
 func (s State) Successor(r forestall.Resource, flushing bool) bool {
-	return s.IsOrphanedSyncStandby(r) || s.isAsyncSuccessor(r, flushing)
+	return s.IsOrphanedSyncStandby(r) || s.isAsyncSuccessor(r, flushing) || s.succeedsOutdatedPrimary(r)
+}
+
+// succeedsOutdatedPrimary reports whether r is a standby of a failed primary that was compared with its
+// standbys at its restart, and had less data. They have all that is left, so this needs no consent.
+func (s State) succeedsOutdatedPrimary(r forestall.Resource) bool {
+	g, _ := s.Group(r.Group)
+	current := r.Phase == forestall.Steady || r.Phase == forestall.Provisioning
+	if r.Role != forestall.RoleStandby || !current || !r.StaleSince.IsZero() || !g.Spec.Capabilities().StandbysResync {
+		return false
+	}
+	op, _ := s.Operation(g.Operation)
+	return slices.ContainsFunc(s.ResourcesOf(r.Group), func(m forestall.Resource) bool {
+		return (m.Role == forestall.RoleWriter || op.Kind == forestall.Failover && op.Source == m.ID) && s.HasOutdatedData(m)
+	})
+}
+
+// HasOutdatedData reports whether the primary has failed, and its latest restart since then has found
+// older data than a standby has.
+func (s State) HasOutdatedData(primary forestall.Resource) (outdated bool) {
+	if primary.Health != forestall.HealthFailed {
+		return false
+	}
+	for op := range s.History(primary.Group) {
+		if op.Kind == forestall.Restart && op.Source == primary.ID && !op.EndedAt.Before(primary.HealthSince) {
+			outdated = op.Code == forestall.ReasonOutdatedData
+		}
+	}
+	return outdated
 }
 
 // isAsyncSuccessor reports whether r is an asynchronous standby that worked until its primary

@@ -7,14 +7,14 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// newestStandby returns the standby with the most data and its last reported position, if the task starts
+// newestPosition returns the last reported position of the standby with the most data, if the task starts
 // res as the primary again. A primary that is behind it, as after a rollback of its disk, would replace
 // that data when the standby resynchronizes or rejoins.
-func (r run) newestStandby(verb forestall.TaskVerb, res forestall.Resource) (newest forestall.Resource, at forestall.Position) {
+func (r run) newestPosition(verb forestall.TaskVerb, res forestall.Resource) (at forestall.Position) {
 	can := r.spec.Capabilities()
 	starts := slices.Contains([]forestall.TaskVerb{forestall.VerbActivate, forestall.VerbRestart, forestall.VerbReconfigure}, verb)
 	if !can.HoldsData || !starts || res.Role != forestall.RoleWriter && res.ID != r.op.Source || r.roleFor(verb, res) != forestall.RoleWriter || fsm.AcceptsLoss(r.op) {
-		return newest, at
+		return at
 	}
 	for _, m := range r.s.ResourcesOf(r.op.Group) {
 		// A standby of an earlier primary may have writes whose loss was accepted.
@@ -24,34 +24,28 @@ func (r run) newestStandby(verb forestall.TaskVerb, res forestall.Resource) (new
 			replayed = earlier
 		}
 		if follows && at.Less(replayed) {
-			newest, at = m, replayed
+			at = replayed
 		}
 	}
-	return newest, at
+	return at
 }
 
 // minPosition returns the replication position that res must have if the task starts it as the
 // primary again.
 func (r run) minPosition(verb forestall.TaskVerb, res forestall.Resource) forestall.Position {
-	_, at := r.newestStandby(verb, res)
+	at := r.newestPosition(verb, res)
 	if can := r.spec.Capabilities(); can.StandbysResync && !can.Volatile { // its log has no offset; see withComparison
 		return at.TimelineStart()
 	}
 	return at
 }
 
-// withComparison names the standby with which the driver compares the data of the source, if positions
-// cannot do that.
-func (r run) withComparison(t forestall.Task) forestall.Task {
-	if newest, _ := r.newestStandby(t.Verb, r.src); r.spec.Capabilities().StandbysResync {
-		t.From = newest.Address
-	}
-	return t
-}
-
 // awaitStandbyPositions delays the restart of a database until a new leader has had time to learn the
 // positions of its standbys.
 func (r run) awaitStandbyPositions() (s Step, pending bool) {
+	if s, pending = r.awaitComparison(); pending {
+		return s, true
+	}
 	if !r.spec.Capabilities().HoldsData || r.now.Sub(r.v.Since) > freshFor {
 		return s, false
 	}

@@ -135,11 +135,7 @@ func startSuccessors(s fsm.State, g forestall.Group, v View, now time.Time) []fo
 		if seen.Running != "no" && !hung || compares && !seen.Unreplayed || !s.Successor(m, false) {
 			continue
 		}
-		held := slices.ContainsFunc(fsm.Modes(), func(e fsm.ModeEffect) bool {
-			_, ok := s.HoldAt(now, e.Mode, m.Group, id)
-			return ok
-		})
-		if !held && fsm.Restarting(op) != id && now.Sub(seen.At) <= freshFor {
+		if !onHold(s, m, now) && fsm.Restarting(op) != id && now.Sub(seen.At) <= freshFor {
 			tasks = append(tasks, forestall.Task{
 				ID:   forestall.TaskID(fmt.Sprintf("%s.start.%d", id, now.Truncate(restartWithin).Unix())),
 				Node: m.Node, Verb: forestall.VerbRestart, Group: m.Group, Resource: id, Epoch: g.Epoch,
@@ -148,6 +144,14 @@ func startSuccessors(s fsm.State, g forestall.Group, v View, now time.Time) []fo
 		}
 	}
 	return tasks
+}
+
+// onHold reports whether a pause, maintenance or the kill switch applies to m.
+func onHold(s fsm.State, m forestall.Resource, now time.Time) bool {
+	return slices.ContainsFunc(fsm.Modes(), func(e fsm.ModeEffect) bool {
+		_, ok := s.HoldAt(now, e.Mode, m.Group, m.ID)
+		return ok
+	})
 }
 
 // steps counts the operation's steps whose name begins with verb.

@@ -52,3 +52,16 @@ func TestRollbackPromotesStandbyIfStoppedPrimaryLostItsData(t *testing.T) {
 	w.agents["e1"].bad[forestall.VerbActivate], w.agents["e1"].forbids[forestall.VerbActivate] = "its data is older", true
 	w.wantPrimary("shop-2", 30*time.Second)
 }
+
+func TestRestartStartsStoppedStandbyForTheComparison(t *testing.T) {
+	w := redis(t, "yes")
+	primary, standby := w.procs["shop-1"], w.procs["shop-2"]
+	primary.running, primary.writes, standby.running = false, false, false
+	w.step()
+	if err := w.start(forestall.Restart, fsm.ActorPlanner, func(op *forestall.Operation) { op.Source = "shop-1" }); err != nil {
+		t.Fatal(err)
+	}
+	if w.runUntilIdle(time.Minute); !standby.running || !primary.writes {
+		t.Errorf("the standby runs: %t; the primary writes: %t\n%s", standby.running, primary.writes, w.out.String())
+	}
+}

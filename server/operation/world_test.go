@@ -114,6 +114,10 @@ func (w *world) single(t forestall.Task, p *proc, res forestall.TaskResult) fore
 	case forestall.VerbProvision:
 		p.running, p.at = true, forestall.Position{Timeline: 1, Offset: 1}
 	case forestall.VerbActivate, forestall.VerbRestart:
+		if t.Role == forestall.RoleStandby {
+			p.running = true
+			break
+		}
 		a := w.agents[t.Node]
 		if a.silent || a.down || w.leaderless {
 			return bad("no lease: no server answers")

@@ -162,7 +162,7 @@ func asynchronousLoss(p Promotion) Loss {
 		return Loss{Why: "the driver does not manage replicated data"}
 	case p.Can.Volatile && p.Primary.Down():
 		return Loss{Why: "the primary held its data only in memory, so the standbys have all that is left"}
-	case p.PrimaryOutdated && !slices.ContainsFunc(p.Members, unavailableStandby): // the failover promotes the standby with the most data
+	case p.PrimaryOutdated && !slices.ContainsFunc(p.Members, p.unavailableStandby): // the failover promotes the standby with the most data
 		return Loss{Why: "the data of the primary is older than that of its standbys, so they have all that is left"}
 	case m.Lagging:
 		return Loss{Kind: LossUnbounded, Cause: Lagging, Why: "the lag of " + string(m.ID) + " exceeds policy.on_failure.max_lag", Remedy: "wait for a standby to catch up, or raise policy.on_failure.max_lag"}
@@ -183,8 +183,14 @@ func asynchronousLoss(p Promotion) Loss {
 }
 
 // unavailableStandby reports whether m may have the newest data, but could not be promoted.
-func unavailableStandby(m Copy) bool {
-	return m.Role == forestall.RoleStandby && m.Standby.Delay == 0 && (!m.Runs() || !Eligibility(m.Resource, m.Claim).OK)
+func (p Promotion) unavailableStandby(m Copy) bool {
+	return m.Role == forestall.RoleStandby && m.Standby.Delay == 0 && (!m.Runs() || !Eligibility(m.Resource, m.Claim).OK) && !p.overtook(m)
+}
+
+// overtook reports whether m failed before the primary, at a position that the candidate has passed.
+func (p Promotion) overtook(m Copy) bool {
+	failedEarlier := m.Health == forestall.HealthFailed && p.Primary.Resource != nil && m.HealthSince.Before(p.Primary.HealthSince)
+	return failedEarlier && m.Behind && !p.Candidate.Behind && p.Candidate.Positions.Replayed.Contains(m.Positions.Replayed)
 }
 
 // LeastLoss returns the loss that a failover risks even with the best possible candidate.

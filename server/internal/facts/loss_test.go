@@ -19,6 +19,13 @@ func TestLossOf(t *testing.T) {
 	lagging := func(p *Promotion) { p.Candidate.Lagging = true }
 	behind := func(p *Promotion) { p.Candidate.Behind = true }
 	outdated := func(p *Promotion) { p.PrimaryOutdated = true }
+	lostEarlier := func(at uint64) change { // b has failed at this offset, and a has reached 5
+		return func(p *Promotion) {
+			b := &p.Members[2]
+			b.Condition, b.Health, b.HealthSince, p.Primary.HealthSince = Condition{Behind: true}, forestall.HealthFailed, noon, noon.Add(forestall.RecentWrites)
+			b.Positions.Replayed, p.Candidate.Positions.Replayed = forestall.Position{Timeline: 1, Offset: at}, forestall.Position{Timeline: 1, Offset: 5}
+		}
+	}
 	inMemory := func(p *Promotion) { p.Can.Volatile = true }
 	crashed := func(p *Promotion) { p.Primary.Process = Exited }
 	promoting := func(id forestall.ResourceID) change { // the primary is fenced, and the promotion of id has not finished
@@ -55,6 +62,8 @@ func TestLossOf(t *testing.T) {
 		{"or which a primary acknowledged before it was isolated", []change{behind, func(p *Promotion) { p.Primary.Process, p.Primary.Reach = Running, Isolated }}, LossUnbounded, Lagging},
 		{"a primary whose disk was rolled back has nothing newer", []change{outdated}, LossNone, OtherCause},
 		{"but a standby whose host is lost may have", []change{outdated, func(p *Promotion) { p.Members[2].Condition = Condition{} }}, LossRecent, OtherCause},
+		{"unless it failed earlier with less data", []change{outdated, lostEarlier(4)}, LossNone, OtherCause},
+		{"an earlier failure alone does not prove that", []change{outdated, lostEarlier(6)}, LossRecent, OtherCause},
 		{"writes that were only in memory are already gone", []change{inMemory, crashed, lagging}, LossNone, OtherCause},
 		{"but not while that primary may still run", []change{inMemory}, LossRecent, OtherCause},
 

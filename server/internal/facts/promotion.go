@@ -28,14 +28,7 @@ func RecordOf(s fsm.State, g forestall.Group) Record {
 		rec.Move = &Move{Source: op.Source, Destination: op.Destination, CleanStop: op.Final.Known()}
 		primary, _ = s.Resource(op.Source)
 	}
-	if primary.Health != forestall.HealthFailed {
-		return rec
-	}
-	for op := range s.History(g.Spec.ID) {
-		if op.Kind == forestall.Restart && op.Source == primary.ID && !op.EndedAt.Before(primary.HealthSince) {
-			rec.PrimaryOutdated = op.Code == forestall.ReasonOutdatedData
-		}
-	}
+	rec.PrimaryOutdated = s.HasOutdatedData(primary)
 	return rec
 }
 
