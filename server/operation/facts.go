@@ -40,7 +40,7 @@ func (r run) loss(m forestall.Resource) facts.Loss {
 	for _, res := range r.s.ResourcesOf(r.op.Group) {
 		members = append(members, facts.Member{Resource: &res, Seen: r.v.Seen[res.ID].evidence()})
 	}
-	return facts.LossOf(facts.PromotionOf(&r.spec, rec, members, m.ID, r.now))
+	return facts.LossOf(facts.PromotionOf(&r.spec, rec, members, facts.Member{Resource: &m, Seen: r.v.Seen[m.ID].evidence()}, r.now))
 }
 
 // acceptedLoss returns the worst loss that an operator or the spec has accepted for the operation.

@@ -1,6 +1,7 @@
 package operation
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/forestall/forestall/api/forestall"
@@ -20,8 +21,8 @@ func (r run) newestPosition(verb forestall.TaskVerb, res forestall.Resource) (at
 		// A standby of an earlier primary may have writes whose loss was accepted.
 		follows := m.Role == forestall.RoleStandby && m.ID != res.ID && (can.StandbysResync || m.StaleSince.IsZero())
 		replayed := r.v.Seen[m.ID].Replayed
-		if earlier := r.v.Seen[m.ID].HadReplayed; !can.StandbysResync && replayed.Less(earlier) {
-			replayed = earlier
+		if !can.StandbysResync { // the stored position stands in for a standby that has not reported to this leader
+			replayed = replayed.Max(cmp.Or(r.v.Seen[m.ID].HadReplayed, m.Positions.Replayed))
 		}
 		if follows && at.Less(replayed) {
 			at = replayed

@@ -40,19 +40,16 @@ type Member struct {
 
 // PromotionOf returns the promotion of candidate, one of a group's members. It is the only constructor of
 // a Promotion, so that the planner, the operations and the status judge by the same input.
-func PromotionOf(spec *forestall.GroupSpec, rec Record, members []Member, candidate forestall.ResourceID, now time.Time) Promotion {
+func PromotionOf(spec *forestall.GroupSpec, rec Record, members []Member, candidate Member, now time.Time) Promotion {
 	p := Promotion{
 		Can: new(spec.Capabilities()), MultiWriter: spec.WriterPolicy == forestall.Multi,
-		External: rec.External, PrimaryOutdated: rec.PrimaryOutdated, Held: rec.Held, Move: rec.Move,
-		Candidate: Copy{Resource: &forestall.Resource{ID: candidate}}, Members: make([]Copy, len(members)),
+		External: rec.External, PrimaryOutdated: rec.PrimaryOutdated, Held: rec.Held, Move: rec.Move, Members: make([]Copy, len(members)),
 	}
+	p.Candidate = CopyOf(candidate.Resource, p.Can.HoldsData, candidate.Seen, now)
 	for i, m := range members {
-		c := CopyOf(m.Resource, p.Can.HoldsData, m.Seen, now)
-		if p.Members[i] = c; m.ID == candidate {
-			p.Candidate = c
-		}
+		p.Members[i] = CopyOf(m.Resource, p.Can.HoldsData, m.Seen, now)
 		if m.IsActive() || p.Move != nil && m.ID == p.Move.Source {
-			p.Primary, p.External = c, false
+			p.Primary, p.External = p.Members[i], false
 		}
 	}
 	return p

@@ -44,7 +44,7 @@ func (k *Group) LossIfPromoted(m *Member) facts.Loss {
 	for i := range members {
 		members[i] = facts.Member{Resource: &k.In.Members[i].Resource, Seen: k.In.Members[i].Seen}
 	}
-	return facts.LossOf(facts.PromotionOf(&k.In.Spec, rec, members, m.ID, k.In.Now))
+	return facts.LossOf(facts.PromotionOf(&k.In.Spec, rec, members, facts.Member{Resource: &m.Resource, Seen: m.Seen}, k.In.Now))
 }
 
 // Fencing returns how the writer m can be fenced. If grants is nil, its peer lease grants are assumed
