@@ -13,6 +13,7 @@ import (
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/internal/prereq"
 	"github.com/forestall/forestall/drivers/owned"
+	"github.com/forestall/forestall/internal/file/kept"
 	"github.com/forestall/forestall/internal/host/procset"
 )
 
@@ -102,6 +103,9 @@ func (s *server) clearData(context.Context) error {
 		if _, err := os.Lstat(logs); err == nil {
 			return fmt.Errorf("%s belongs to another server; move it away, or change mysql.binlog_dir: %w", logs, forestall.ErrRefused)
 		}
+	}
+	if err := kept.CheckUnmounted(s.dir.Data()); err != nil {
+		return hostFault(err)
 	}
 	if err := s.change(func(r *record) { r.OwnData, r.Usable, r.LogDir, r.ServerID = true, false, logs, newServerID() }); err != nil {
 		return err

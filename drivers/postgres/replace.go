@@ -15,6 +15,7 @@ import (
 	"github.com/forestall/forestall/drivers/internal/dispose"
 	"github.com/forestall/forestall/internal/db/pglogin"
 	"github.com/forestall/forestall/internal/disposal"
+	"github.com/forestall/forestall/internal/file/kept"
 )
 
 // replace gives a server a new copy of ref.Source. The old data stays until the copy is complete, unless
@@ -100,7 +101,7 @@ func discardData(ref drivers.Ref, p resourceDir, r *record, old surplus) error {
 		return nil
 	}
 	a, noAccount := accountOf(ref.Spec.Postgres)
-	volumes, permitted := linkedVolumes(p.Data()), disposal.Permitted(old.Evidence)
+	volumes, permitted := linkedVolumes(p.Data()), disposal.Permitted(old.Evidence) && kept.CheckUnmounted(p.Data()) == nil
 	if err := r.forgetVolumes(p, volumes); err != nil {
 		return err
 	}

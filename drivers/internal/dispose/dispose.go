@@ -22,7 +22,10 @@ import (
 func Path(ref drivers.Ref, path string, e disposal.Evidence, reason string) (keptAt string, err error) {
 	e.Empty = e.Empty || IsEmpty(path)
 	if disposal.Permitted(e) {
-		return "", os.RemoveAll(path)
+		if kept.CheckUnmounted(path) == nil {
+			return "", os.RemoveAll(path)
+		}
+		reason = "a volume is mounted in the directory, and others may use it"
 	}
 	inside := strings.HasPrefix(absolute(path), absolute(ref.Dir)+string(filepath.Separator))
 	if keptAt, err = storeOf(ref).SetAside(entry(ref, path, reason), !inside); err != nil {

@@ -138,6 +138,9 @@ func (s Store) List() ([]Entry, error) {
 
 // Discard deletes the files of an entry from List, and then its record.
 func (s Store) Discard(e Entry) error {
+	if err := CheckUnmounted(e.Path); err != nil {
+		return err
+	}
 	parent, err := os.OpenRoot(filepath.Dir(e.Path))
 	if err != nil {
 		return err
