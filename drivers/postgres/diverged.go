@@ -7,7 +7,6 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -23,19 +22,18 @@ import (
 
 // sourceState is what a source reports about itself before local data is given up for its own.
 type sourceState struct {
-	flushed  uint64
-	epoch    uint64
-	resource forestall.ResourceID
-	own      []relation // the tables that change without any client
+	flushed uint64
+	epoch   uint64
+	own     []relation // the tables that change without any client
 }
 
 func querySourceState(ctx context.Context, c *pgx.Conn) (s sourceState, err error) {
 	var db uint32
 	var files []uint32
 	err = c.QueryRow(ctx, `SELECT (CASE WHEN pg_is_in_recovery() THEN greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()) ELSE pg_current_wal_flush_lsn() END - '0/0')::bigint,
-		coalesce(max(epoch), 0), coalesce(max(resource), ''), (SELECT oid FROM pg_database WHERE datname = current_database()),
+		coalesce(max(epoch), 0), (SELECT oid FROM pg_database WHERE datname = current_database()),
 		ARRAY(SELECT pg_relation_filenode(oid) FROM pg_class WHERE oid IN (to_regclass('forestall.writer'), to_regclass('forestall.probe'), 'pg_statistic'::regclass))
-		FROM forestall.writer`).Scan(&s.flushed, &s.epoch, &s.resource, &db, &files)
+		FROM forestall.writer`).Scan(&s.flushed, &s.epoch, &db, &files)
 	for _, file := range files {
 		s.own = append(s.own, relation{db, file})
 	}
@@ -88,14 +86,6 @@ func (d *Driver) assessDiverged(ctx context.Context, ref drivers.Ref, p resource
 	if x.Consented = o.replaced >= l.at.Timeline && !l.promoted; x.Consented || x.from == 0 {
 		return x, nil
 	}
-	// A synchronous commit is not acknowledged before a standby has it, and each session can have one waiting.
-	synchronous, unacknowledged := ref.Spec.Postgres.Sync > 0, 0
-	if l.promoted {
-		synchronous = r.Sync.K > 0 && slices.Contains(r.Sync.Members, s.resource)
-	}
-	if failedOver && synchronous {
-		unacknowledged = l.maxSessions
-	}
 	wal, err := d.readWAL(ctx, ref, p)
 	if err != nil {
 		return x, err
@@ -104,7 +94,8 @@ func (d *Driver) assessDiverged(ctx context.Context, ref drivers.Ref, p resource
 	if err = errors.Join(err, wal.close()); err != nil || end < l.at.Offset {
 		return x, err
 	}
-	x.Contained, x.inWAL = found.count <= unacknowledged, failedOver
+	// The WAL does not show whether a commit was acknowledged, or was still waiting for a standby.
+	x.Contained, x.inWAL = found.count == 0, failedOver
 	if !found.last.IsZero() {
 		x.reason += fmt.Sprintf(" (transactions: %d, the last at %s)", found.count, found.last.Format(time.RFC3339))
 	}

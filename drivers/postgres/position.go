@@ -75,7 +75,6 @@ type localData struct {
 	history           []fork             // of the timeline of at; empty if unknown
 	promoted          bool               // it was the primary of that timeline
 	at                forestall.Position // the end of its WAL
-	maxSessions       int                // the max_connections of the primary that wrote it
 	rewindable        bool               // wal_log_hints or checksums are on, as pg_rewind requires
 	rewindInterrupted bool               // an earlier pg_rewind did not complete
 }

@@ -163,7 +163,7 @@ func (d *Driver) stopCleanly(ctx context.Context, ref drivers.Ref, p resourceDir
 // pg_control has the position. Otherwise the server is started as a standby and replays its
 // WAL.
 func (d *Driver) inspectLocalData(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, c control) (l localData, err error) {
-	l = localData{maxSessions: c.Limits[0], rewindable: c.Hints, rewindInterrupted: r.Rewinding}
+	l = localData{rewindable: c.Hints, rewindInterrupted: r.Rewinding}
 	_, runs := p.server()
 	switch {
 	case r.Rewinding:

@@ -136,12 +136,12 @@ func TestPrimaryThatLostDataNeverErasesStandby(t *testing.T) {
 	}
 }
 
-func TestLosslessFailoverKeepsNoFiles(t *testing.T) {
+func TestRewindKeepsWALOnlyForCommitsOfClients(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
 	one, two := b.pair(t)
 	must(t, one, "CREATE TABLE t (n int); CREATE TABLE forestall.probe (n int)")
-	failOver := func(unreplicated func()) {
+	failOver := func(files int, unreplicated func()) {
 		t.Helper()
 		b.awaitReplay(t, one, two)
 		crash(t, two)
@@ -151,10 +151,10 @@ func TestLosslessFailoverKeepsNoFiles(t *testing.T) {
 		b.Do(t, (*Driver).Fence, one)
 		one.Source = b.Do(t, (*Driver).Activate, two).Address
 		b.Do(t, (*Driver).Provision, one)
-		b.wantKept(t, 0)
+		b.wantKept(t, files)
 		one, two = two, one
 	}
-	failOver(func() {
+	failOver(0, func() {
 		must(t, one, "BEGIN; INSERT INTO t VALUES (1); ROLLBACK; INSERT INTO forestall.probe VALUES (1)")
 		must(t, one, "CHECKPOINT; UPDATE forestall.probe SET n = 2") // with a full page image
 		must(t, one, "ANALYZE forestall.probe")
@@ -162,15 +162,5 @@ func TestLosslessFailoverKeepsNoFiles(t *testing.T) {
 	})
 	_, err := b.Driver.Synchronize(t.Context(), one, forestall.SyncSet{K: 1, Members: []forestall.ResourceID{two.Resource}})
 	noError(t, err)
-	acknowledged := make(chan error, 1)
-	failOver(func() {
-		go func(primary drivers.Ref) {
-			_, err := sql(t, primary, "INSERT INTO t VALUES (2)")
-			acknowledged <- err
-		}(one)
-		awaitSQL(t, one, "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'", "1")
-	})
-	if <-acknowledged == nil {
-		t.Error("the waiting commit was acknowledged")
-	}
+	failOver(1, func() { must(t, one, "SET synchronous_commit = local; INSERT INTO t VALUES (2)") })
 }
