@@ -74,7 +74,10 @@ func (d *Driver) join(ctx context.Context, ref drivers.Ref, p resourceDir, r *re
 			return fmt.Errorf("query the replication source %s: %w", ref.Source, err)
 		}
 		if err := checkSourceIsNewer(ref, *r, l, o, s); err != nil {
-			return err
+			// A later timeline without a client's commit, as after a manual pg_promote, is no newer data.
+			if x, failed := d.assessDiverged(ctx, ref, p, *r, l, o, s); failed != nil || !x.Contained || l.at.Timeline <= o.timeline {
+				return err
+			}
 		}
 	}
 	// A rewind begins only after the diverged WAL has been dealt with.

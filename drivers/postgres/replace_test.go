@@ -164,3 +164,15 @@ func TestRewindKeepsWALOnlyForCommitsOfClients(t *testing.T) {
 	noError(t, err)
 	failOver(1, func() { must(t, one, "SET synchronous_commit = local; INSERT INTO t VALUES (2)") })
 }
+
+func TestStandbyThatWasPromotedManuallyRejoins(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	one, two := b.pair(t)
+	_, _ = sql(t, two, "SELECT pg_promote()") // the server is stopped before it responds
+	crash(t, two)
+	must(t, one, "CREATE TABLE t (n int)")
+	b.Do(t, (*Driver).Provision, two)
+	b.awaitReplay(t, one, two)
+	must(t, two, "SELECT * FROM t")
+}
