@@ -45,8 +45,9 @@ func TestRentedHostStaysUntilItsKeptFilesAreDiscarded(t *testing.T) {
 		p.Apply(cloudSpec(forestall.StandbyRule{Environment: "cloud", When: forestall.StandbyWhen{Always: true}}))
 		p.until("a standby", p.has(forestall.RoleStandby, "cloud"))
 		node := p.State().Hosts()[0].ID
-		dir := filepath.Join(p.path(string(node)), "resources")
+		dir := filepath.Join(p.booted[node].Config.DataDir, "resources")
 		file := filepath.Join(dir, "orders")
+		p.must(os.MkdirAll(dir, 0o700))
 		p.must(errors.Join(os.WriteFile(file, []byte("1"), 0o600), kept.In(dir).Register(kept.Entry{Group: "shop", Resource: "shop-9", Path: file})))
 		Call(p.Cluster, p.API.DeleteGroup, &pb.DeleteGroupRequest{Id: "shop", Disposition: pb.Disposition_DISPOSITION_STOP})
 		p.until("the alert about the unused host", p.firing("it has kept files"))

@@ -36,6 +36,7 @@ func saved(c *Cluster) (file []byte) {
 // stage uploads a snapshot in two parts and returns the request that restores it.
 func stage(c *Cluster, file []byte) *forestallpb.RestoreSnapshotRequest {
 	c.t.Helper()
+	c.Until(time.Minute, "the first leader to initialize the cluster", func() bool { return c.State().Cluster().ID != "" })
 	half := len(file) / 2
 	for i, part := range [][]byte{file[:half], file[half:]} {
 		Call(c, c.API.StageSnapshot, &forestallpb.StageSnapshotRequest{Id: "x", Part: int32(i), Data: part})
