@@ -187,10 +187,14 @@ func (p Promotion) unavailableStandby(m Copy) bool {
 	return m.Role == forestall.RoleStandby && m.Standby.Delay == 0 && (!m.Runs() || !Eligibility(m.Resource, m.Claim).OK) && !p.overtook(m)
 }
 
-// overtook reports whether m failed before the primary, at a position that the candidate has passed.
+// overtook reports whether m failed or became unready before the primary failed, at a position that the candidate has passed.
 func (p Promotion) overtook(m Copy) bool {
-	failedEarlier := m.Health == forestall.HealthFailed && p.Primary.Resource != nil && m.HealthSince.Before(p.Primary.HealthSince)
-	return failedEarlier && m.Behind && !p.Candidate.Behind && p.Candidate.Positions.Replayed.Contains(m.Positions.Replayed)
+	if p.Primary.Resource == nil {
+		return false
+	}
+	earlier := p.Primary.HealthSince.After
+	stopped := m.Health == forestall.HealthFailed && earlier(m.HealthSince) || m.Phase == forestall.Provisioning && earlier(m.PhaseSince)
+	return stopped && m.Behind && !p.Candidate.Behind && p.Candidate.Positions.Replayed.Contains(m.Positions.Replayed)
 }
 
 // LeastLoss returns the loss that a failover risks even with the best possible candidate.
