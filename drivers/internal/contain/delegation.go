@@ -170,8 +170,10 @@ func (r *run) peer(e endpoint, host []procset.Proc) (*peer, error) {
 
 func (r *run) noteRequest(p *peer, c contact, kind peerKind) {
 	if r.evident = max(r.evident, c.last); r.request == nil || kind == remote && !r.request.Remote {
-		r.request = &outside{Boot: procset.BootID(), Traced: true, Suspected: true, Remote: kind == remote,
-			Why: fmt.Sprintf("it is a client of %s, which starts programs on request", p)}
+		r.request = &outside{
+			Boot: procset.BootID(), Traced: true, Suspected: true, Remote: kind == remote,
+			Why: fmt.Sprintf("it is a client of %s, which starts programs on request", p),
+		}
 	}
 }
 
