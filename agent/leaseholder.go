@@ -58,7 +58,9 @@ func holdLeases(ctx context.Context, cfg Config, parts Parts, importLeases hando
 	}
 	servers := uplink.NewServers(a.servers, a.dial)
 	defer servers.Close()
-	leaseClient, peerClient := a.newLeaseClient(servers), peers.NewClient(a.peerConfig())
+	peering := a.peerConfig()
+	peering.Latest = nil // this process runs no status checks
+	leaseClient, peerClient := a.newLeaseClient(servers), peers.NewClient(peering)
 	defer peerClient.Close()
 	leases := lease.New(guard, leaseClient.Renew, peerClient, a.log, nil)
 	leases.WatchClock(parts.clock())
