@@ -176,7 +176,7 @@ func (d *Driver) inspectLocalData(ctx context.Context, ref drivers.Ref, p resour
 		l.at.Offset++ // the checkpoint record starts there and ends later; timelines fork only between records
 		return l, nil
 	}
-	if err := d.recoverData(ctx, ref, p, r); errors.Is(err, errNoHotStandby) {
+	if err := d.recoverData(ctx, ref, p, r); errors.Is(err, errNoHotStandby) || errors.Is(err, errExited) && d.hasForeignHistory(ctx, ref, p) {
 		l.at, err = d.endOfWAL(ctx, ref, p, 0)
 		return l, err
 	} else if err != nil {
@@ -205,6 +205,21 @@ func (d *Driver) inspectLocalData(ctx context.Context, ref drivers.Ref, p resour
 			return l, fmt.Errorf("wait for recovery: %w", err)
 		}
 	}
+}
+
+// hasForeignHistory reports whether the newest timeline in pg_wal lacks some of the local WAL. A diverged
+// standby fetches that history file from its source, and cannot start afterwards.
+func (d *Driver) hasForeignHistory(ctx context.Context, ref drivers.Ref, p resourceDir) bool {
+	at, err := d.endOfWAL(ctx, ref, p, 0)
+	if err != nil {
+		return false
+	}
+	newest := sourceInfo{timeline: newestTimeline(p.inData("pg_wal"))}
+	if newest.history, err = p.timelineHistory(newest.timeline); err != nil || newest.timeline <= at.Timeline {
+		return false
+	}
+	end, _ := newest.endOf(at.Timeline)
+	return end < at.Offset
 }
 
 // follow makes ref.Source the replication source of a standby, which may be running or

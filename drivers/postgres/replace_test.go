@@ -128,7 +128,8 @@ func TestPrimaryThatLostDataNeverErasesStandby(t *testing.T) {
 	must(t, two, "SELECT * FROM t")
 
 	one.Epoch++
-	b.Do(t, (*Driver).Activate, one)
+	history := historyName(b.Do(t, (*Driver).Activate, one).Position.Timeline)
+	conformance.Until(t, "the standby fetches "+history, func() bool { return exists(dirOf(two).inData("pg_wal") + "/" + history) })
 	b.withoutSpace(func() { b.wantCause(t, two, forestall.RepairHost, "disk space") })
 	b.Do(t, (*Driver).Provision, two)
 	if old := b.wantKept(t, 1)[0]; !exists(old.Path + "/" + table) {
