@@ -628,7 +628,7 @@ func cgroups(t *testing.T) string {
 		if unix.Statfs(root, &fs) != nil || fs.Type != unix.CGROUP2_SUPER_MAGIC {
 			continue
 		}
-		dir := filepath.Join(root, fmt.Sprintf("forestall-test-%d", os.Getpid()))
+		dir := filepath.Join(root, fmt.Sprintf("forestall-test-%d-%s", os.Getpid(), strings.ReplaceAll(t.Name(), "/", "-")))
 		if os.Mkdir(dir, 0o755) == nil {
 			t.Cleanup(func() {
 				if err := os.Remove(dir); err != nil {
