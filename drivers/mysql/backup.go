@@ -228,7 +228,7 @@ func (s *server) runTimed(activity string, cmd *exec.Cmd) error {
 // backupPosition returns the GTID position of the backup in the data directory.
 func (s *server) backupPosition() (binlog.Set, error) {
 	content, _, err := adoption.ReadFile(s.dir.At("data", "xtrabackup_binlog_info"))
-	if fields := strings.Fields(content); len(fields) > 2 {
+	if fields := strings.Fields(content); len(fields) >= 2 { // there is no GTID just after a reset
 		return binlog.Parse(fields[2:]...)
 	}
 	return nil, cmp.Or(err, errors.New("the backup has no GTID position"))

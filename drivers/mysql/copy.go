@@ -95,7 +95,7 @@ type retired struct {
 
 // disposable reports whether the data may be deleted, given the present state of the source.
 func (old retired) disposable(src source) bool {
-	return disposal.Permitted(disposal.Evidence{Empty: old.unfinished, Contained: old.described && len(old.unsaved.Minus(src.applied)) == 0})
+	return disposal.Permitted(disposal.Evidence{Empty: old.unfinished, Contained: old.described && !src.renumbered && len(old.unsaved.Minus(src.applied)) == 0})
 }
 
 // retireData stops the server and saves the transactions that only it has.
@@ -109,6 +109,10 @@ func (s *server) retireData(ctx context.Context) (retired, error) {
 	}
 	src, err := s.awaitSource(ctx)
 	if err != nil {
+		return retired{}, err
+	}
+	if src.renumbered { // the data is kept, but not the logs
+		_, err := s.saveTransactions(ctx, s.paths().RelayLog, st.applied, false)
 		return retired{}, err
 	}
 	saved, err := s.saveTransactions(ctx, s.paths().Binlog, src.applied, unknown == nil && len(st.errant) == 0)
@@ -180,7 +184,8 @@ func (s *server) checkDonor(ctx context.Context, address string) error {
 		return err
 	}
 	src, err := s.awaitSource(ctx)
-	if err == nil && (!src.applied.Contains(donor.applied) || !donor.applied.Contains(src.purged) || donor.cannotApply()) {
+	follows := historyIn(donor.writer).Lineage == src.upstream.Lineage && src.applied.Contains(donor.applied) && !donor.cannotApply()
+	if err == nil && (!follows || !donor.applied.Contains(src.purged) || filtersIn(donor.replica) != "") {
 		return fmt.Errorf("the data of %s differs from the primary's", address)
 	}
 	return err
@@ -213,7 +218,7 @@ func (s *server) install(ctx context.Context, staging string, keep bool) error {
 	ad := s.r.Adopted
 	if err := s.change(func(r *record) {
 		r.OwnData, r.Usable, r.Writer, r.Fenced, r.Own, r.Link = true, false, false, false, nil, link{Source: s.ref.Source}
-		r.Errant, r.Lacks = false, nil
+		r.Errant, r.Lacks, r.Filtered, r.Log = false, nil, "", nil
 		if ad != nil && !ad.Replaceable {
 			r.Adopted = nil
 		}
@@ -255,7 +260,11 @@ func (s *server) resetCopy(known binlog.Set) func(context.Context) error {
 				return err
 			}
 		}
-		return s.change(func(r *record) { r.Usable = true })
+		st, err := s.status(ctx)
+		if err != nil {
+			return err
+		}
+		return s.change(func(r *record) { r.Usable, r.History.Lineage = true, historyIn(st.writer).Lineage })
 	}
 }
 

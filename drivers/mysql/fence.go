@@ -78,6 +78,9 @@ func (s *server) withoutWrites(ctx context.Context, f func(lock *session, final 
 		if final = st.applied; err != nil {
 			return err
 		}
+		if reset, _ := s.logWasReset(final); reset { // a failing disk must not prevent a switchover
+			return errLogReset
+		}
 		return f(c, final)
 	})
 	if err != nil {
@@ -98,7 +101,7 @@ func (s *server) stopForSwitchover(ctx context.Context) (final binlog.Set, _ err
 	}
 	defer destination.Close()
 	final, err := s.withoutWrites(ctx, func(lock *session, final binlog.Set) error {
-		if err := awaitReceipt(ctx, destination, final); err != nil {
+		if err := s.awaitReceipt(ctx, destination, final); err != nil {
 			return err
 		}
 		if st, err := queryStatus(ctx, lock); err != nil || !final.Contains(st.applied) {
@@ -112,10 +115,13 @@ func (s *server) stopForSwitchover(ctx context.Context) (final binlog.Set, _ err
 	return final, err
 }
 
-func awaitReceipt(ctx context.Context, standby *session, final binlog.Set) error {
+func (s *server) awaitReceipt(ctx context.Context, standby *session, final binlog.Set) error {
 	return prereq.Field("wait for the destination to receive the last transactions", within(ctx, 2*remoteTimeout, func(ctx context.Context) error {
 		return poll(ctx, func() (bool, error) {
 			st, err := queryStatus(ctx, standby)
+			if err == nil && historyIn(st.writer).Lineage != s.r.History.Lineage {
+				return false, errLogReset
+			}
 			return st.received.Contains(final), err
 		})
 	}))
@@ -130,7 +136,7 @@ func (s *server) stopOnFailedDisk(ctx context.Context, destination *session) (bi
 		return nil, err
 	}
 	final, err := s.committed(ctx)
-	if err = cmp.Or(err, awaitReceipt(ctx, destination, final)); err != nil {
+	if err = cmp.Or(err, s.awaitReceipt(ctx, destination, final)); err != nil {
 		return nil, err
 	}
 	if st, err := s.status(ctx); err != nil || st.sync.waiting() {

@@ -144,7 +144,7 @@ func (s *server) standbyState(p *process, st status) *forestall.DataState {
 	if st.received.Count() >= s.r.Floor {
 		data.Received = st.position(st.received)
 	}
-	if st.cannotApply() || len(st.lacks) > 0 { // a failover then compares its relay log, but does not try to promote it
+	if st.cannotApply() || st.incomplete() { // a failover then compares its relay log, but does not try to promote it
 		data.Replayed = forestall.Position{}
 	}
 	if !st.caughtUp() {
@@ -157,12 +157,18 @@ func (s *server) standbyState(p *process, st status) *forestall.DataState {
 	return data
 }
 
+const errantPrefix = "errant transactions that the primary lacks: "
+
 func describeDivergence(p *process, st status) string {
-	if gtids := cmp.Or(st.errant.String(), *cmp.Or(p.diverged.Load(), new(string))); gtids != "" {
-		return "errant transactions that the primary lacks: " + gtids
-	}
-	if len(st.lacks) > 0 {
+	switch compared := p.diverged.Load(); {
+	case len(st.errant) > 0:
+		return errantPrefix + st.errant.String()
+	case compared != nil:
+		return *compared
+	case len(st.lacks) > 0:
 		return "it lacks transactions of the primary that are in no binary log, and needs a new copy: " + st.lacks.String()
+	case st.filtered != "":
+		return "a replication filter may have skipped changes, so it needs a new copy: " + st.filtered
 	}
 	return ""
 }

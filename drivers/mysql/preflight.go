@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -15,7 +14,6 @@ import (
 	"github.com/forestall/forestall/internal/db/binlog"
 	"github.com/forestall/forestall/internal/db/mysqllogin"
 	"github.com/forestall/forestall/internal/host/procset"
-	"github.com/forestall/forestall/internal/lazyregexp"
 )
 
 // Wanted describes a planned adoption.
@@ -222,27 +220,19 @@ func (in *inspection) checkReplication(ctx context.Context) {
 }
 
 func (in *inspection) filters(ctx context.Context) string {
-	var found []string
-	values := []mysqllogin.Row{in.variables}
+	values := []mysqllogin.Row{in.variables, in.status.replica}
 	if strings.HasPrefix(in.variables["version"], "8.4") {
 		values = append(values, in.query(ctx, "SHOW BINARY LOG STATUS")...)
 	} else {
 		values = append(values, in.query(ctx, "SHOW MASTER STATUS")...)
 	}
-	for _, row := range append(values, in.status.replica) {
-		for name, value := range row {
-			if value != "" && filterName.MatchString(name) {
-				found = append(found, name+" = "+value)
-			}
+	if !in.isMariaDB() {
+		for _, row := range in.query(ctx, globalFiltersQuery) {
+			values = append(values, mysqllogin.Row{row["name"]: row["value"]})
 		}
 	}
-	if !in.isMariaDB() {
-		found = append(found, onlyColumn(in.query(ctx, "SELECT CONCAT(LOWER(filter_name), ' = ', filter_rule) FROM performance_schema.replication_applier_global_filters WHERE filter_rule <> ''"))...)
-	}
-	return strings.Join(slices.Compact(slices.Sorted(slices.Values(found))), ", ")
+	return filtersIn(values...)
 }
-
-var filterName = lazyregexp.New(`^(binlog|replicate)_(wild_)?(do|ignore|rewrite)_`)
 
 func (in *inspection) checkContents(ctx context.Context) {
 	const tables = `SELECT CONCAT(table_schema, '.', table_name) FROM information_schema.tables

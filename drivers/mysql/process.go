@@ -107,7 +107,7 @@ type process struct {
 	latest         atomic.Pointer[status]
 	relay          atomic.Pointer[relayScan]
 	mismatch       atomic.Pointer[string] // what a standby could not take over from the primary
-	diverged       atomic.Pointer[string] // a standby's GTIDs that the primary lacks
+	diverged       atomic.Pointer[string] // why the primary does not contain a standby's data
 	reconnecting   atomic.Bool            // a change of the connection was interrupted
 	servedRequests sync.Map               // the copy requests, by session ID
 

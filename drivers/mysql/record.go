@@ -50,6 +50,10 @@ type record struct {
 	Errant bool `json:"errant,omitempty"`
 	// Lacks holds the source's GTIDs that a standby cannot receive, because they are in no binary log.
 	Lacks binlog.Set `json:"lacks,omitempty"`
+	// Filtered describes a replication filter that the standby has had since it was copied.
+	Filtered string `json:"filtered,omitempty"`
+	// Log reveals a reset of the binary log of a current or former primary.
+	Log *logMark `json:"log,omitempty"`
 	// Floor is the number of transactions that a standby had when it discarded some in order to
 	// fetch them again. It reports no received position below that.
 	Floor uint64 `json:"floor,omitempty"`
@@ -68,7 +72,7 @@ type record struct {
 
 // history is the part of the table forestall.writer that describes the last change of primary.
 type history struct {
-	Lineage  string `json:"lineage"`  // random; the same on all copies of a database
+	Lineage  string `json:"lineage"`  // random; the same on the servers whose GTIDs can be compared
 	Timeline uint32 `json:"timeline"` // increases with each change of primary
 	Since    uint64 `json:"since"`    // the number of transactions before that change
 }

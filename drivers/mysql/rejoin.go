@@ -39,7 +39,7 @@ func resuming(ctx context.Context, f func(context.Context) error) error {
 // rejoin turns existing data into a standby of ref.Source, and replaces it only if it has diverged.
 func (s *server) rejoin(ctx context.Context) error {
 	err := resuming(ctx, func(ctx context.Context) error {
-		err := s.whileWritable(ctx, s.killHungStandby, s.rollBackUnsent, s.start, s.rotatePassword, s.follow(true))
+		err := s.whileWritable(ctx, s.killHungStandby, s.verifyLog, s.rollBackUnsent, s.start, s.rotatePassword, s.follow(true))
 		if errors.Is(err, errBroken) { // the relay log may be damaged
 			err = s.whileWritable(ctx, s.follow(false))
 		}
@@ -62,7 +62,7 @@ func (s *server) rollBackUnsent(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if len(s.r.Final) > 0 && src.applied.Contains(s.r.Final) {
+	if src.renumbered || len(s.r.Final) > 0 && src.applied.Contains(s.r.Final) {
 		return nil
 	}
 	if unsent, err := s.saveTransactions(ctx, s.paths().Binlog, src.applied, true); len(unsent) == 0 || err != nil {
@@ -84,6 +84,9 @@ func (s *server) compare(ctx context.Context, address string) (st status, src so
 	}
 	if src, err = s.querySource(ctx, address); err != nil {
 		return st, src, err
+	}
+	if src.renumbered {
+		return st, src, fmt.Errorf("%w: %w", errDiverged, errLogReset)
 	}
 	st.errant = st.applied.Latest().Union(st.errant).Minus(src.applied)
 	return st, src, s.change(func(r *record) {
@@ -121,8 +124,13 @@ func (s *server) follow(keepRelayLog bool) func(context.Context) error {
 			return err
 		case len(st.errant) > 0:
 			return fmt.Errorf("%w: the primary lacks %s", errDiverged, st.errant)
+		case st.filtered != "":
+			return cmp.Or(s.noteFilters(st), fmt.Errorf("%w: it has had the replication filter %s", errDiverged, st.filtered))
 		case st.writer.Int("timeline") < src.writer.Int("oldest_timeline"):
 			return fmt.Errorf("%w: the primary had errant transactions when it was promoted", errDiverged)
+		}
+		if err := s.checkUnfiltered(ctx); err != nil {
+			return err
 		}
 		if err := s.attach(ctx, st, src, keep); err != nil {
 			return err
@@ -185,7 +193,7 @@ func (s *server) awaitCatchUp(ctx context.Context, src source) error {
 		switch why = s.whyUnready(p, st); {
 		case err != nil:
 			return false, err
-		case len(st.errant) > 0, len(st.lacks) > 0:
+		case len(st.errant) > 0, st.incomplete():
 			return false, errDiverged
 		case !st.applying() || !st.receiving():
 			return false, st.whyStopped()

@@ -99,7 +99,13 @@ func (s *server) maintain(ctx context.Context, p *process) error {
 		return err
 	}
 	s.reserveSessions(ctx, p)
-	requested, err := s.serveCopies(ctx, p)
+	if s.isPrimary() { // first, because a copy blocks its write
+		err = s.trackLog(ctx)
+	} else {
+		err = s.noteFilters(st)
+	}
+	requested, unserved := s.serveCopies(ctx, p)
+	err = errors.Join(err, unserved)
 	if ad := s.r.Adopted; ad != nil { // configuration management may have replaced the file
 		err = errors.Join(err, ad.endOptionFile(writeBlock))
 	}
@@ -123,12 +129,15 @@ func (s *server) keepUp(ctx context.Context, p *process) error {
 		return nil
 	}
 	st, src, err := s.compare(ctx, s.r.Link.Source)
+	if errors.Is(err, errLogReset) {
+		p.diverged.Store(new(errLogReset.Error()))
+	}
 	if err != nil {
 		return err
 	}
 	if !src.applied.Contains(st.received) {
 		if !src.server.On("read_only") { // a source that is starting may be outdated itself
-			p.diverged.Store(new(st.received.Latest().Minus(src.applied).String()))
+			p.diverged.Store(new(errantPrefix + st.received.Latest().Minus(src.applied).String()))
 		}
 		return nil
 	}

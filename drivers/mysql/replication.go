@@ -185,7 +185,7 @@ func (s *server) discardRelayLog(address string, h history) func(context.Context
 		if err == nil && !st.caughtUp() {
 			var elsewhere binlog.Set
 			if src, err := s.querySource(ctx, address); err == nil {
-				elsewhere = src.applied
+				elsewhere = src.verified()
 			}
 			if !disposal.Permitted(disposal.Evidence{Contained: elsewhere.Contains(st.received)}) {
 				_, err = s.saveTransactions(ctx, s.paths().RelayLog, st.applied.Union(elsewhere), false)

@@ -50,6 +50,16 @@ type source struct {
 	link       link // with which this standby should connect
 	registered mysqllogin.Row
 	purged     binlog.Set // MySQL's transactions that are in no binary log, such as those of a loaded dump
+	// renumbered is true if its GTIDs may stand for other transactions than the standby's.
+	renumbered bool
+}
+
+// verified returns the GTIDs of the standby's lineage that the source has.
+func (src source) verified() binlog.Set {
+	if src.renumbered {
+		return nil
+	}
+	return src.applied
 }
 
 // awaitSource queries ref.Source, and waits for a free connection there.
@@ -91,10 +101,11 @@ func (s *server) querySource(ctx context.Context, address string) (src source, _
 			src.link.Account = account
 		}
 	}
-	switch lineage := s.r.History.Lineage; {
+	lineage := cmp.Or(s.r.History.Lineage, src.upstream.Lineage)
+	switch src.renumbered = lineage != src.upstream.Lineage || s.r.Log != nil; {
 	case strings.Contains(src.server["version"], "MariaDB") != s.r.MariaDB:
 		return src, misconfigured(fmt.Errorf("%s runs version %s; install the same product on this node: %w", address, src.server["version"], forestall.ErrRefused))
-	case s.r.Usable && lineage != "" && lineage != src.upstream.Lineage:
+	case s.r.Usable && databaseOf(lineage) != databaseOf(src.upstream.Lineage):
 		return src, fmt.Errorf("the data is not a copy of the database at %s; remove this standby and add a new one: %w", address, forestall.ErrRefused)
 	}
 	return src, nil

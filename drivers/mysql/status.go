@@ -29,6 +29,7 @@ type status struct {
 	received  binlog.Set // applied, and the complete transactions in the relay log
 	errant    binlog.Set // written on a standby; in neither of the other sets
 	lacks     binlog.Set // see record.Lacks
+	filtered  string     // see record.Filtered
 	sync      syncStatus // only on the primary
 }
 
@@ -49,6 +50,9 @@ func (st status) cannotApply() bool {
 	const deadlock = 1213
 	return !st.applying() && !st.caughtUp() && !slices.Contains([]int64{0, mysqllogin.LockWaitTimeout, deadlock}, st.replica.Int("last_sql_errno"))
 }
+
+// incomplete reports whether the data lacks changes that replication will never bring.
+func (st status) incomplete() bool { return len(st.lacks) > 0 || st.filtered != "" }
 
 // receiving is also true while the receiver is connecting.
 func (st status) receiving() bool { return cmp.Or(st.replica["replica_io_running"], "No") != "No" }
@@ -126,7 +130,7 @@ func (s *server) status(ctx context.Context) (st status, err error) {
 	}
 	st.errant = st.applied.From(st.server["identity"]).Minus(s.r.Own)
 	st.applied, st.received = st.applied.Minus(st.errant), st.received.Minus(st.errant)
-	st.lacks = s.r.Lacks.Minus(st.received)
+	st.lacks, st.filtered = s.r.Lacks.Minus(st.received), cmp.Or(s.r.Filtered, filtersIn(st.replica))
 	if s.r.MariaDB && !st.tracksRelayLog() {
 		relayed, err := s.scanRelayLog(ctx)
 		st.received = st.received.Union(relayed)

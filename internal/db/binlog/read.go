@@ -69,6 +69,22 @@ func Files(base string) ([]File, error) {
 	return files, err
 }
 
+// Created returns the Unix time at which the server created a log.
+func Created(path string) (uint32, error) {
+	file, err := open(path)
+	if err != nil {
+		return 0, err
+	}
+	defer file.Close()
+	var timestamp [4]byte
+	_, err = file.ReadAt(timestamp[:], int64(len(magic)))
+	return binary.LittleEndian.Uint32(timestamp[:]), err
+}
+
+func open(path string) (*os.File, error) {
+	return os.OpenFile(path, os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
+}
+
 // CompareNames orders the names of two logs, whose numbers may have more than six digits.
 func CompareNames(a, b string) int { return cmp.Or(cmp.Compare(len(a), len(b)), cmp.Compare(a, b)) }
 
@@ -169,7 +185,7 @@ func scan(ctx context.Context, files []File, visit func(event) error) error {
 }
 
 func scanFile(ctx context.Context, f File, visit func(event) error) error {
-	file, err := os.OpenFile(f.Path, os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
+	file, err := open(f.Path)
 	if err != nil {
 		return err
 	}
