@@ -254,6 +254,10 @@ func checkReadiness(ctx context.Context, c *pgx.Conn, ref drivers.Ref, p resourc
 		return err
 	}
 	defer func() { o.Checksums = queryChecksums(ctx, c) }() // last, because a timeout closes the connection
+	if s.data.Role == forestall.RoleStandby && !r.Writer && !r.Fenced && s.data.Source == "" {
+		s.data.Received = endOfData(ref, p, s)
+		s.data.Replayed = s.data.Replayed.Min(s.data.Received)
+	}
 	o.Version, o.Data, o.Unreplayed = s.version, &s.data, s.unreplayed
 	var why string
 	switch spec := ref.Spec.Postgres; {

@@ -173,6 +173,12 @@ func TestStandbyThatWasPromotedManuallyRejoins(t *testing.T) {
 	_, _ = sql(t, two, "SELECT pg_promote()") // the server is stopped before it responds
 	crash(t, two)
 	must(t, one, "CREATE TABLE t (n int)")
+	r, err := stateFile.Read(dirOf(two).Place)
+	noError(t, err)
+	noError(t, b.Driver.recoverData(t.Context(), two, dirOf(two), &r)) // as in a rejoin that is interrupted
+	if has, primary := b.Observe(t, two).Data, b.Observe(t, one).Data; !has.Received.Max(has.Replayed).Less(primary.Received) {
+		t.Errorf("the standby reports %s, which is not behind the primary's %s", has.Received, primary.Received)
+	}
 	b.Do(t, (*Driver).Provision, two)
 	b.awaitReplay(t, one, two)
 	must(t, two, "SELECT * FROM t")

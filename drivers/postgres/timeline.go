@@ -7,6 +7,9 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/drivers"
 )
 
 // timelineHistory reads the history file of a timeline. It returns nil if there is none.
@@ -26,4 +29,40 @@ func (p resourceDir) timelineHistory(timeline uint32) ([]fork, error) {
 // successor's timeline. The two timelines may even have branched off at the same LSN.
 func collides(l localData, o sourceInfo) bool {
 	return l.promoted && l.at.Timeline == o.timeline || !slices.Equal(l.history, o.history[:min(len(l.history), len(o.history))])
+}
+
+// endOfData returns the position at which a standby's data ends. A promotion that was stopped, such as
+// a manual one, leaves a timeline without any change. Its number must not make the standby seem
+// to be ahead of the other members, so the result is then where that timeline began.
+func endOfData(ref drivers.Ref, p resourceDir, s serverStatus) forestall.Position {
+	at := s.data.Received
+	history, _ := p.timelineHistory(at.Timeline)
+	a, err := accountOf(ref.Spec.Postgres)
+	if err != nil || len(history) == 0 || at.Offset-history[len(history)-1].end > pageSize {
+		return at
+	}
+	wal, err := openWAL(p, a, s.segmentSize)
+	if err != nil {
+		return at
+	}
+	defer wal.close()
+	for _, parent := range slices.Backward(history) {
+		if !wal.onlyControlRecords(parent.end, at.Offset) {
+			break
+		}
+		at = forestall.Position{Timeline: parent.timeline, Offset: parent.end}
+	}
+	return at
+}
+
+// onlyControlRecords reports whether the WAL between two LSNs has only records such as checkpoints.
+func (w *walReader) onlyControlRecords(from, to uint64) bool {
+	for from < to {
+		next, kind, err := w.record(from)
+		if !errors.Is(err, errOverwritten) && (err != nil || kind.manager != switchSegment.manager) {
+			return false
+		}
+		from = next
+	}
+	return true
 }
