@@ -266,3 +266,10 @@ func checkpoint(ctx context.Context, ref drivers.Ref) error {
 	_, err = c.Exec(ctx, "CHECKPOINT")
 	return err
 }
+
+// connectToDatabase opens another session like server, in the given database.
+func connectToDatabase(ctx context.Context, server *pgx.Conn, database string) (*pgx.Conn, error) {
+	cfg := server.Config()
+	cfg.Database = database
+	return pgx.ConnectConfig(ctx, cfg)
+}

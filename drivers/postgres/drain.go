@@ -122,6 +122,7 @@ func (d *Driver) Prepare(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("prepare", err)
 	}
+	warning = dbserver.JoinWarnings(warning, d.unloggedWarning(ctx, ref, p, r.Port))
 	if checksOnly(ref) {
 		var open string
 		err := d.pool.use(ctx, ref, p, r.Port, func(c *pgx.Conn) (err error) {

@@ -66,9 +66,7 @@ func libraryMismatch(ctx context.Context, primary, standby *pgx.Conn) (string, e
 }
 
 func librariesUsed(ctx context.Context, server *pgx.Conn, database string) (map[string]string, error) {
-	cfg := server.Config()
-	cfg.Database = database
-	c, err := pgx.ConnectConfig(ctx, cfg)
+	c, err := connectToDatabase(ctx, server, database)
 	if err != nil {
 		return nil, err
 	}
