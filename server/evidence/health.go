@@ -27,6 +27,9 @@ func (s *Store) observe(g *group, id forestall.ResourceID, r *resource, seen *sc
 	if d := r.observed.Data; d != nil {
 		seen.Unfenceable, seen.Mismatch = d.Unfenceable, d.Mismatch
 	}
+	if c := r.observed.Checksums; c != nil && len(c.Failed) > 0 && seen.Mismatch == "" {
+		seen.Mismatch = "it has read a corrupt page"
+	}
 	g.observeReplication(r, seen, now)
 	s.comparePositions(g, id, r, seen, now)
 	if o := &r.observed; o.Running == "unknown" && now.Sub(o.At) <= TTL && len(seen.FailingFrom) == 0 {

@@ -70,6 +70,7 @@ func TestRemovalDeletesDataOnlyWithProof(t *testing.T) {
 		"diverged":                       {db, func(c c) { c.dst.Repair.Cause = forestall.RepairDiverged }, keeps},
 		"from before a restore":          {db, func(c c) { c.dst.Diverged = true }, keeps},
 		"never followed this primary":    {db, func(c c) { c.dst.StaleSince = c.now }, keeps},
+		"primary has a corrupt page":     {db, func(c c) { c.active.Checksums = &forestall.ChecksumState{Failed: []string{"shop"}} }, keeps},
 		"primary is not reporting":       {db, func(c c) { c.active.At = c.now.Add(-time.Minute) }, keeps},
 	} {
 		w := tc.w

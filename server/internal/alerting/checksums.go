@@ -7,9 +7,10 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/facts"
 )
 
-const checksumFailure = "ChecksumFailure"
+const checksumFailure = facts.ChecksumAlert
 
 // checksumAlerts returns an alert for each database of a resource that has read a corrupt page. A crash
 // clears the server's counters but repairs nothing, so an alert lasts until an operator resets them or the

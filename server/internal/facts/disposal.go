@@ -35,7 +35,7 @@ func MayDelete(s fsm.State, m forestall.Resource, reports Reports, now time.Time
 			if !live || !database {
 				return live && hadNoClients(&g.Spec, m)
 			}
-			return primaryContains(s, g, seen, m, own)
+			return primaryContains(s, g, seen, m, own) && (m.Address == "" || !corrupt(s, seen))
 		})
 	}
 	return disposal.Permitted(e)

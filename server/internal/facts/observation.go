@@ -108,7 +108,7 @@ type Observation struct {
 	DataEmpty bool `json:"data_empty,omitempty"`
 	// Unfenceable is the last reason that its agent gave why lease expiry would not stop it.
 	Unfenceable string `json:"unfenceable,omitempty"`
-	// Mismatch is forestall.DataState.Mismatch.
+	// Mismatch is forestall.DataState.Mismatch, or describes a checksum failure.
 	Mismatch string `json:"mismatch,omitempty"`
 	// Glass describes who promoted the resource with break-glass and why. It is empty
 	// otherwise.
