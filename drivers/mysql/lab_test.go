@@ -26,7 +26,10 @@ import (
 	"github.com/forestall/forestall/internal/db/binlog"
 	"github.com/forestall/forestall/internal/db/mysqllogin"
 	"github.com/forestall/forestall/internal/testkit/need"
+	"github.com/forestall/forestall/internal/testkit/testdir"
 )
+
+func TestMain(m *testing.M) { testdir.RunInMemory(m) }
 
 var program = cmp.Or(os.Getenv("FORESTALL_TEST_MYSQL_SERVER"), "/usr/sbin/mariadbd")
 

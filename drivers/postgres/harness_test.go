@@ -24,7 +24,10 @@ import (
 	"github.com/forestall/forestall/internal/host/procset"
 	"github.com/forestall/forestall/internal/testkit/need"
 	"github.com/forestall/forestall/internal/testkit/pgtest"
+	"github.com/forestall/forestall/internal/testkit/testdir"
 )
+
+func TestMain(m *testing.M) { testdir.RunInMemory(m) }
 
 var binDir = pgtest.BinDir()
 
