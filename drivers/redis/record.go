@@ -38,6 +38,8 @@ type record struct {
 	Final forestall.Position `json:"final,omitzero"`
 	// FinalLog is the end of the append-only files at that time. If they differ, Final does not apply.
 	FinalLog string `json:"final_log,omitempty"`
+	// StaleLog is the end of the append-only files while appendonly was last seen to be off.
+	StaleLog *string `json:"stale_log,omitempty"`
 	// Timeline is that of the last promotion, which the data may have lost. Ended is the extent of the
 	// data before that promotion.
 	Timeline uint32 `json:"timeline,omitempty"`

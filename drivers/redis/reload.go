@@ -43,8 +43,10 @@ func settings(ref drivers.Ref) map[string]string {
 
 // appendOnly returns the spec's value of appendonly: yes or no.
 func appendOnly(ref drivers.Ref) string {
-	return strings.ToLower(strings.Trim(cmp.Or(settings(ref)["appendonly"], "yes"), `"' `))
+	return yesOrNo(cmp.Or(settings(ref)["appendonly"], "yes"))
 }
+
+func yesOrNo(value string) string { return strings.ToLower(strings.Trim(value, `"' `)) }
 
 func canonical(name string) string {
 	return strings.Replace(strings.ToLower(name), "min-slaves-", "min-replicas-", 1)
@@ -100,6 +102,7 @@ func (d *Driver) Reload(ctx context.Context, ref drivers.Ref) ([]forestall.Pendi
 	if err != nil || len(pids) == 0 {
 		return nil, err
 	}
+	noteStaleLog(ctx, ref, p, &r)
 	if r.Source != "" {
 		d.reconnect(ctx, ref, p, r)
 	}

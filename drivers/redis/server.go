@@ -267,6 +267,7 @@ func (d *Driver) start(ctx context.Context, ref drivers.Ref, p resourceDir, r *r
 	}
 	previous := lastWorking(ref, p, *r)
 	if !drill {
+		ref = loadingNewest(ref, p, *r)
 		port, err := owned.FreePort(ref, ref.Spec.Redis.Port, r.Port)
 		if err != nil {
 			return err
