@@ -61,6 +61,8 @@ var workers = []struct {
 	{name: "systemd-run and wait", script: "exec systemd-run --wait" + job},
 	{name: "systemd-run and sleep", script: "systemd-run" + job + "; exec sleep 600"},
 	{name: "supervisorctl", script: "supervisorctl start job; exec sleep 600"},
+	{name: "tmux and log lines", script: "tmux -S /run/lab-tmux new -d '" + job + "'; while sleep 0.5; do date; done"},
+	{name: "late tmux", script: "cd /work; sleep 6; tmux -S /run/lab-tmux new -d '" + job + "'; while sleep 0.5; do date; done"},
 	{name: "engine on another host", script: "CONTAINER_HOST=tcp://192.0.2.1:7375 exec podman run" + jobContainer, confirm: true},
 	{name: "ssh", script: "exec ssh 127.0.0.1" + job, confirm: true},
 	{name: "ssh and sleep", script: "ssh -p 7022 127.0.0.1 '" + job + " >/dev/null 2>&1 &'; exec sleep 600", confirm: true},
@@ -105,6 +107,8 @@ func rerunInHost(t *testing.T) {
 printf 'remote=true\nactive_service="lab"\n[engine.service_destinations.lab]\nuri="unix:///run/lab-podman.sock"\n' | cat /etc/containers/containers.conf - >/work/remote.conf
 printf '[engine.service_destinations.lab]\nuri="tcp://127.0.0.1:7375"\n' >>/etc/containers/containers.conf
 ip route add local 192.0.2.1 dev lo # no interface has it, so it looks remote
+mkdir -p /dev/pts; mount -t devpts -o newinstance,ptmxmode=666 devpts /dev/pts; ln -sf pts/ptmx /dev/ptmx
+systemd-run -p Type=forking tmux -S /run/lab-tmux new -d sleep infinity
 ln -s $(ls -d /usr/lib/postgresql/*/bin | tail -1) /work/pg
 setpriv --reuid=postgres sh -ec '/work/pg/initdb --no-sync /tmp/pg; /work/pg/pg_ctl start -D /tmp/pg -l /tmp/pg/log -o "-k /tmp -p 7432"'
 systemd-run redis-server --port 7379 --unixsocket /run/lab-redis.sock`)
@@ -165,6 +169,10 @@ func TestWorkerIsFenceableUnlessADaemonRunsItsWork(t *testing.T) {
 				}
 				eventually(t, "the job runs", func() bool { fenceable(); return working() })
 				eventually(t, fmt.Sprint("fenceable is ", w.fenceable), func() bool { return fenceable() == w.fenceable })
+				for range 8 { // a suspicion must not end with a log line
+					time.Sleep(250 * time.Millisecond)
+					fenceable()
+				}
 				if d = newDriver(); fenceable() != w.fenceable {
 					t.Error("a restart of the agent has changed the verdict")
 				}

@@ -89,6 +89,9 @@ func (r *run) judge(ctx context.Context, in Instance, members []procset.Proc) (*
 
 	started, err := r.judgeContacts(ctx, in, a, members, host, others, recent)
 	left := filter(recent, func(p procset.Proc) bool { return includes(a.processes, p.PID) && includes(members, p.Parent) })
+	if in.Port == 0 && in.single() && a.watched && r.judged <= a.began+startup+settle {
+		started = append(started, filter(recent, a.requestedAtStart)...)
+	}
 	r.launched = add(in, r.launched, append(started, left...))
 	if in.Port == 0 && len(members) > 0 {
 		r.suspects = add(in, r.suspects, filter(recent, func(p procset.Proc) bool { return !r.workedAfter(a, p.Start) && a.mayHaveStarted(p) }))
@@ -207,7 +210,21 @@ func (a activity) mayHaveStarted(p procset.Proc) bool {
 	case isSystemd(p.Parent):
 		const boot = 120 * second // in which many units start together
 		return isTransient(p) || serviceOf(p) != "" && (a.watched || p.Start > parent.Start+boot)
-	case p.Parent == 1, !isJob(p):
+	}
+	return supervises(parent, p)
+}
+
+// requestedAtStart reports whether a supervisor that was already running started p while the instance ran its
+// first programs. A client such as tmux needs only milliseconds, and a wrapper's log lines do not refute that.
+func (a activity) requestedAtStart(p procset.Proc) bool {
+	parent, ok := procset.Look(p.Parent)
+	return ok && p.Start <= min(a.began+startup, a.ranUntil+slack) && p.Start > parent.Start+settle && !includes(a.processes, p.PID) &&
+		!isAgent(p.Parent) && !isSystemd(p.Parent) && !inContainer(p.PID) && supervises(parent, p)
+}
+
+// supervises reports whether p is a job of a parent that takes requests.
+func supervises(parent, p procset.Proc) bool {
+	if parent.PID == 1 || !isJob(p) {
 		return false
 	}
 	control, _ := unixListeners("")
