@@ -244,6 +244,21 @@ func TestMovingVMKeepsTPMState(t *testing.T) {
 	}
 }
 
+func TestKeptDiskKeepsItsTPMState(t *testing.T) {
+	f, d := newFixture(t), &Driver{}
+	ref := f.ref(t, "app-1")
+	ref.Tier, ref.Spec.Libvirt.Template = forestall.Cold, f.template(t, "<tpm model='tpm-tis'><backend type='emulator' version='2.0'/></tpm>")
+	_, err := d.Provision(t.Context(), ref)
+	check(t, err)
+	state := filepath.Join(f.host.Dir, "var/lib/libvirt/swtpm", f.virsh(t, "domuuid", "app-1"), "tpm2")
+	check(t, os.MkdirAll(state, 0o700))
+	_, err = d.Deprovision(t.Context(), ref)
+	check(t, err)
+	f.expect(t, "", 1)
+	_, err = os.Stat(state)
+	check(t, err)
+}
+
 func TestHostCheckDistinguishesStoppedGuestFromHungHost(t *testing.T) {
 	f, d := newFixture(t), &Driver{}
 	ref := f.ref(t, "app-1")

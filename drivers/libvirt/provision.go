@@ -8,6 +8,7 @@ import (
 	"os"
 	"time"
 
+	lv "github.com/digitalocean/go-libvirt"
 	"github.com/google/uuid"
 	"libvirt.org/go/libvirtxml"
 
@@ -199,7 +200,7 @@ func (d *Driver) Deprovision(ctx context.Context, ref drivers.Ref) (drivers.Resu
 }
 
 // deleteExceptDisk shuts a created VM down and deletes it. Its root disk stays in the storage pool,
-// where its name is unique.
+// where its name is unique. Its TPM state is kept too, because it may hold the key of that disk.
 func (v *vm) deleteExceptDisk(ctx context.Context) error {
 	if err := v.stop(ctx, forestall.FenceGraceful); err != nil {
 		return err
@@ -207,7 +208,14 @@ func (v *vm) deleteExceptDisk(ctx context.Context) error {
 	if err := dispose.Register(v.ref, v.Volumes[0], "the VM was removed, and its disk may have no other copy"); err != nil {
 		return err
 	}
-	return v.Delete(v.domain(), v.Volumes[1:]...)
+	if dom, _, err := v.describe(lv.DomainXMLInactive); err == nil {
+		for _, f := range v.stateFiles(dom) {
+			if _, err := dispose.Path(v.ref, f.Path, disposal.Evidence{}, "the kept disk of the VM may need this "+f.Kind+" state"); err != nil {
+				v.note("%v", err) // it stays in place
+			}
+		}
+	}
+	return errors.Join(v.DeleteVolumes(v.Volumes[1:]...), v.Undefine(v.domain()))
 }
 
 // Release leaves the domain as it is and restores its autostart flag.
