@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/forestall/forestall/internal/file/kept"
 )
@@ -34,6 +35,35 @@ func TestDeprovisionKeepsFilesUnlessTheTaskDiscardsThem(t *testing.T) {
 				if content, err := os.ReadFile(filepath.Join(e.Path, "starts")); len(content) == 0 || !strings.Contains(res.Message, e.Path) {
 					t.Errorf("%s: read %q: %v", res.Message, content, err)
 				}
+			}
+		})
+	}
+}
+
+func TestUnusedStandbyKeepsOnlyFilesThatItsStartDidNotCreate(t *testing.T) {
+	for name, want := range map[string]int{"unchanged": 0, "uploaded": 1, "activated": 1, "copy": 1} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			d, ref := driver(), refIn(t.TempDir(), "unused-"+name)
+			t.Cleanup(func() { cleanup(t, d, ref) })
+			if name == "copy" {
+				ref.Spec.Process.Env = map[string]string{"FROM": "${source}"}
+			}
+			_, err := d.Provision(t.Context(), ref)
+			switch file := filepath.Join(ref.Dir, "data", "upload"); {
+			case err != nil:
+			case name == "uploaded": // as by rsync -a, and before a task is repeated
+				time.Sleep(20 * time.Millisecond) // file times are coarse
+				if err = errors.Join(os.WriteFile(file, nil, 0o600), os.Chtimes(file, time.Time{}, time.Unix(1, 0))); err == nil {
+					_, err = d.Provision(t.Context(), ref)
+				}
+			case name == "activated":
+				_, err = d.Activate(t.Context(), ref)
+			}
+			_, removeErr := d.Deprovision(t.Context(), ref)
+			entries, listErr := kept.In(filepath.Dir(ref.Dir)).List()
+			if err = errors.Join(err, removeErr, listErr); err != nil || len(entries) != want {
+				t.Errorf("kept %+v, want %d entries: %v", entries, want, err)
 			}
 		})
 	}

@@ -159,6 +159,7 @@ func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result
 	}
 	ctx, cancel := limitStart(ctx, ref, true)
 	defer cancel()
+	fresh := startsFromNothing(ref)
 	r, message, err := d.up(ctx, ref)
 	if err == nil {
 		err = d.staysUp(ctx, ref, r, daemonizesWithin)
@@ -169,6 +170,9 @@ func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result
 	}
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("provision", err)
+	}
+	if fresh {
+		noteStartFiles(ctx, ref)
 	}
 	if ref.Tier == forestall.Warm {
 		if r, err = change(ctx, ref, func(r *record) error { r.SyncedAt = time.Now().UTC(); return nil }); err == nil {
@@ -256,7 +260,7 @@ func (d *Driver) serve(ctx context.Context, ref drivers.Ref, verb string, should
 			}
 			message += "; serving: " + s
 		}
-		r, err = change(ctx, ref, func(r *record) error { r.Serving = true; return nil })
+		r, err = change(ctx, ref, func(r *record) error { r.Serving, r.StartFilesUntil = true, 0; return nil })
 	}
 	if err == nil {
 		err = d.finishStart(ctx, ref, r)
@@ -396,7 +400,9 @@ func (d *Driver) remove(ctx context.Context, ref drivers.Ref) (keptAt string, _ 
 	p := owned.PlaceOf(ref.Dir)
 	paths := []string{string(p.Drill()), p.Log(), p.At(lockFile)}
 	if r.OwnData {
-		if keptAt, err = dispose.Retired(ref, p.Data()); err != nil {
+		e := dispose.OfTask(ref)
+		e.Empty = r.hasOnlyStartFiles(ref)
+		if keptAt, err = dispose.Path(ref, p.Data(), e, dispose.RetiredReason); err != nil {
 			return "", err
 		}
 	}

@@ -40,6 +40,8 @@ type record struct {
 	SyncedAt time.Time `json:"synced_at,omitzero"`
 	// Launched is what the process was started with. Earlier releases did not record it.
 	Launched *launchConfig `json:"launched,omitempty"`
+	// StartFilesUntil is the latest ctime among the files that a standby's first start created. An activation clears it.
+	StartFilesUntil int64 `json:"start_files_until,omitempty"`
 	// LogStart holds the sizes of stdout and stderr before the last start.
 	LogStart [2]int64 `json:"log_start,omitzero"`
 }

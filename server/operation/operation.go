@@ -409,7 +409,7 @@ func (r run) task(verb forestall.TaskVerb, res forestall.Resource, timeout time.
 		Timeout:  forestall.Duration(timeout),
 
 		MinPosition: r.minPosition(verb, res),
-		DiscardData: verb == forestall.VerbDeprovision && r.mayDelete(res),
+		DiscardData: verb == forestall.VerbDeprovision && r.mayDelete(res) && !r.driverChecksFiles(res),
 	}, res)
 }
 

@@ -23,9 +23,16 @@ func (r run) mayDelete(res forestall.Resource) bool {
 	return !r.adopts() && facts.MayDelete(r.s, res, reports, r.now)
 }
 
+// driverChecksFiles reports whether only the lack of clients suggests that res has no data. Its files may
+// have another origin, such as rsync, which its driver can detect.
+func (r run) driverChecksFiles(res forestall.Resource) bool {
+	return r.spec.Process != nil && fsm.FreshStart(r.spec) && !r.spec.Capabilities().HoldsData && res.Address != "" && !r.spec.ScratchData && !r.g.Deleting
+}
+
 // keepsData reports whether t removes a resource that Forestall created, and must keep its data.
 func (r run) keepsData(t forestall.Task) bool {
-	return t.Verb == forestall.VerbDeprovision && !t.DiscardData && !r.hasFixedMembers() && !r.adopts() && !r.adoptsReplica()
+	unused := func() bool { return t.Resource == r.dst.ID && r.driverChecksFiles(r.dst) && r.mayDelete(r.dst) }
+	return t.Verb == forestall.VerbDeprovision && !t.DiscardData && !unused() && !r.hasFixedMembers() && !r.adopts() && !r.adoptsReplica()
 }
 
 // wouldLoseData reports whether t must not be sent, because the agent may be too old to keep files.

@@ -49,7 +49,7 @@ func TestRemovalDeletesDataOnlyWithProof(t *testing.T) {
 		edit func(c)
 		want [2]string
 	}{
-		"standby that never served":     {service, func(c) {}, deletes},
+		"standby that never served":     {service, func(c) {}, [2]string{"keeps", "deletes"}}, // the driver checks its files
 		"standby of an earlier release": {service, func(c c) { c.dst.Traffic = "" }, keeps},
 		"former instance":               {service, served, keeps},
 		"scratch data":                  {scratch, served, deletes},

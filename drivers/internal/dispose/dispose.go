@@ -34,9 +34,12 @@ func Path(ref drivers.Ref, path string, e disposal.Evidence, reason string) (kep
 	return keptAt, nil
 }
 
+// RetiredReason explains why Deprovision has kept files.
+const RetiredReason = "the resource was removed, and no other copy was verified to contain its files"
+
 // Retired is Path for Deprovision, with the evidence of the task.
 func Retired(ref drivers.Ref, path string) (keptAt string, err error) {
-	return Path(ref, path, OfTask(ref), "the resource was removed, and no other copy was verified to contain its files")
+	return Path(ref, path, OfTask(ref), RetiredReason)
 }
 
 // OfTask returns the evidence that the leader has sent with a Deprovision task.
