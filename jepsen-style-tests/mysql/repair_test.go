@@ -47,7 +47,7 @@ func (g *group) losePrimaryAndRecover() {
 // failoverUnderLargePool has more clients waiting at the router than max_connections admits.
 func failoverUnderLargePool(_ *testing.T, g *group) {
 	g.start("")
-	g.write(history.Role, g.front, history.Client{Rate: 20, Connections: 200, Timeout: 30 * time.Second})
+	g.write(history.Role, g.front, history.Client{Rate: 400, Connections: 200, Timeout: 30 * time.Second})
 	g.awaitWrites(g.nodes[0])
 	g.keepsResources(g.losePrimaryAndRecover)
 }
