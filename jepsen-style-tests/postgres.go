@@ -34,8 +34,11 @@ func (postgres) setUp(w *world) error {
 }
 
 func (postgres) spec(w *world, db database) (section, listen, probe string) {
-	section = fmt.Sprintf(`  settings: {max_connections: "100", shared_buffers: 32MB, max_wal_size: 96MB, min_wal_size: 48MB}
-  hba: [%q]`, w.hba())
+	settings := `max_connections: "100", shared_buffers: 32MB, max_wal_size: 96MB, min_wal_size: 48MB`
+	if db.temporary { // a standby that is cut off then keeps reporting that it is ready
+		settings += ", wal_receiver_timeout: 2min"
+	}
+	section = fmt.Sprintf("  settings: {%s}\n  hba: [%q]", settings, w.hba())
 	if w.backups && !db.temporary {
 		section += "\n  pgbackrest: " + w.stanza(db)
 	}
