@@ -38,6 +38,20 @@ func TestFilesOfAReplacedInstanceAreReportedWhileItsHostIsOff(t *testing.T) {
 	})
 }
 
+func TestDrainDoesNotClaimThatFilesHaveMoved(t *testing.T) {
+	withFiles := func(s *forestall.GroupSpec) { s.Process.DataSubdir = "store" }
+	withRolloutLab(t, layout{}, withFiles, func(t *testing.T, l *rolloutLab) {
+		plan := slowCall(t, l.API.Moves().StartEnvironmentMove, &pb.StartEnvironmentMoveRequest{Kind: "drain", Environment: "east", Node: "east-3", Reason: "test", ValidateOnly: true})
+		if detail := plan.GetMove().GetGroups()[0].GetDetail(); !strings.Contains(detail, "not copied") {
+			t.Errorf("the plan has no warning: %s", detail)
+		}
+		m := awaitDrain(l.Cluster, startDrain(t, l.Cluster, "east", "east-3"), "succeeded", time.Sleep)
+		if g := m.GetGroups()[0]; g.GetDataLoss() != "unknown" {
+			t.Errorf("got %v", g)
+		}
+	})
+}
+
 func TestRentedHostStaysUntilItsKeptFilesAreDiscarded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -157,6 +157,9 @@ func (in Input) count(rec fsm.GroupMove, g forestall.Group, op forestall.Operati
 		rec.Method = op.Kind
 	}
 	loss := dataLoss(g.Spec, op)
+	if in.leftFiles(g, op) {
+		loss = LossUnknown
+	}
 	if bytes := rec.Behind[op.Destination]; loss == LossUnknown && bytes > 0 {
 		loss, rec.LostBytes = LossLost, rec.LostBytes+bytes
 	}

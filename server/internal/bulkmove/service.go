@@ -90,6 +90,11 @@ func (c Config) Prepare(ctx context.Context, s fsm.State, r fsm.MoveRequest, onN
 		rec.State, rec.Detail = Pending, ""
 		start.Groups = append(start.Groups, rec)
 	}
+	for i, rec := range m.Groups {
+		if warning := in.filesWarning(rec.Group, rec.Method); warning != "" && rec.State != Blocked {
+			m.Groups[i].Detail += "; warning: " + warning
+		}
+	}
 	if onNodes {
 		byGroup := map[forestall.GroupID]*fsm.GroupMove{}
 		for i := range m.Groups {
