@@ -81,7 +81,7 @@ func (d *Driver) assessDiverged(ctx context.Context, ref drivers.Ref, p resource
 	x := surplus{from: forkPoint(l, o)}
 	x.reason = fmt.Sprintf("the primary lacks its writes from %s to %s", formatLSN(x.from), l.at)
 	// Without a change of primary, there was no failover whose loss a policy could have accepted.
-	failedOver := r.Source != ref.Source
+	failedOver := l.promoted || r.Source != ref.Source
 	// A restore keeps the primary's former data.
 	if x.Consented = o.replaced >= l.at.Timeline && !l.promoted; x.Consented || x.from == 0 {
 		return x, nil

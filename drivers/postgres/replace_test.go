@@ -148,11 +148,15 @@ func TestRewindKeepsWALOnlyForCommitsOfClients(t *testing.T) {
 		crash(t, two)
 		unreplicated()
 		one.Epoch++
-		one.How, two.Epoch, two.Source = forestall.FenceImmediate, one.Epoch, ""
-		b.Do(t, (*Driver).Fence, one)
+		two.Epoch, two.Source = one.Epoch, ""
+		crash(t, one)
 		one.Source = b.Do(t, (*Driver).Activate, two).Address
 		b.Do(t, (*Driver).Provision, one)
-		b.wantKept(t, files)
+		for _, e := range b.wantKept(t, files) {
+			if exists(e.Path + "/base") {
+				t.Error("the former primary was copied instead of rewound")
+			}
+		}
 		one, two = two, one
 	}
 	failOver(0, func() {
