@@ -293,7 +293,8 @@ func (r run) returnAs(m forestall.Resource, role forestall.Role) fsm.Transition 
 func (r run) originalRoute(m forestall.Resource) forestall.Route {
 	route := routing.Restore(r.g.Route, *r.op.Restore)
 	for _, o := range r.s.ResourcesOf(r.op.Group) {
-		if route = routing.Readdress(route, o.ID, o.Address); !o.IsActive() {
+		covers := r.op.Kind == forestall.RollingRestart && o.ID == r.dst.ID // it may have been a surplus instance
+		if route = routing.Readdress(route, o.ID, o.Address); !o.IsActive() || covers {
 			route = withoutEndpoint(route, o.ID)
 		}
 	}

@@ -159,12 +159,17 @@ func TestHostLostDuringRollingRestartFailsOver(t *testing.T) {
 
 func TestRollingRestartRemovesSurplusInstances(t *testing.T) {
 	t.Parallel()
+	restartWithFewerInstances(t, 2)
+	restartWithFewerInstances(t, 1) // a former instance covers for the last one
+}
+
+func restartWithFewerInstances(t *testing.T, instances int) {
 	synctest.Test(t, func(t *testing.T) {
 		c, s := Up(t, Config{}), spec("db")
 		s.Instances, s.Policy.AutonomyFor = 3, map[forestall.OperationKind]forestall.Autonomy{forestall.Rollout: forestall.Recommend}
 		c.Apply(s)
 		c.Until(2*time.Minute, "three instances", func() bool { return len(c.Group("db").Route.Endpoints) == 3 && c.Group("db").Operation == "" })
-		s.Instances = 2
+		s.Instances = instances
 		c.Apply(s)
 		time.Sleep(4 * time.Second)
 		if got := groupStatus(c).GetConfigStatus(); got != "pending_restart" {
@@ -172,7 +177,7 @@ func TestRollingRestartRemovesSurplusInstances(t *testing.T) {
 		}
 		c.Order(operationRequest(forestall.Restart))
 		op := ended(c, "db", forestall.RollingRestart, time.Minute)
-		if op.State != forestall.Succeeded || len(weightedEndpoints(c.Group("db").Route)) != 2 || groupStatus(c).GetConfigStatus() != "applied" {
+		if op.State != forestall.Succeeded || len(weightedEndpoints(c.Group("db").Route)) != instances || groupStatus(c).GetConfigStatus() != "applied" {
 			t.Errorf("%+v\n%v", op, groupStatus(c))
 		}
 	})
