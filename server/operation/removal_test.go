@@ -56,6 +56,7 @@ func TestRemovalDeletesDataOnlyWithProof(t *testing.T) {
 		"empty while it runs":           {service, func(c c) { served(c); c.own.DataEmpty = true }, keeps},
 		"empty after it has stopped":    {service, func(c c) { served(c); c.own.DataEmpty, c.own.Running = true, "no" }, [2]string{"keeps", "deletes"}},
 		"copy of a running service":     {copying, func(c) {}, deletes},
+		"copy of an emptied service":    {copying, func(c c) { c.active.DataEmpty = true }, keeps},
 		"copy of a stopped service":     {copying, func(c c) { c.active.Running = "no" }, keeps},
 
 		"behind the primary":             {db, func(c) {}, deletes},

@@ -33,7 +33,7 @@ func MayDelete(s fsm.State, m forestall.Resource, reports Reports, now time.Time
 			seen, _ := reports(active.ID)
 			live := active.IsActive() && active.Phase == forestall.Steady && active.Health != forestall.HealthFailed && seen.Running == "yes" && Recent(seen.At, now)
 			if !live || !database {
-				return live && hadNoClients(&g.Spec, m)
+				return live && hadNoClients(&g.Spec, m) && (!seen.DataEmpty || own.DataEmpty || m.Address == "")
 			}
 			return primaryContains(s, g, seen, m, own) && (m.Address == "" || !corrupt(s, seen))
 		})
