@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"slices"
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
@@ -13,6 +14,7 @@ import (
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/db/redislogin"
 	"github.com/forestall/forestall/internal/db/resp"
+	"github.com/forestall/forestall/internal/lazyregexp"
 )
 
 // link describes the replication of a server that is not the primary.
@@ -74,8 +76,11 @@ type syncAttempts struct {
 
 var errSyncRestarts = errors.New("the full synchronization keeps restarting")
 
+// writeFailure matches what a replica logs if it cannot store its source's snapshot.
+var writeFailure = lazyregexp.New(`short write|No space left|quota exceeded|Read-only file system|Input/output error`)
+
 // checkSyncRestarts returns errSyncRestarts once several full synchronizations have failed in a row.
-// Only the source's log has the reason.
+// Unless the local disk is at fault, only the source's log has the reason.
 func (d *Driver) checkSyncRestarts(ctx context.Context, p resourceDir, from upstream, s state) error {
 	stored, _ := d.syncs.Load(p.String())
 	a, _ := stored.(syncAttempts)
@@ -86,8 +91,11 @@ func (d *Driver) checkSyncRestarts(ctx context.Context, p resourceDir, from upst
 	if a.fault == nil && from.fullSyncs >= a.before+from.replicas+2 {
 		limit, _, _ := configGet(ctx, from.conn, "client-output-buffer-limit") // the message is useful without it
 		a.fault = drivers.Because(forestall.RepairConfiguration,
-			"raise the replica class of client-output-buffer-limit in redis.settings; if the logs of the two servers show a timeout or a disk error instead, raise repl-timeout or free disk space",
+			"raise the replica class of client-output-buffer-limit in redis.settings; if the logs of the two servers show a timeout instead, raise repl-timeout",
 			fmt.Errorf("%w, usually because the writes during it exceed the primary's client-output-buffer-limit (%s)", errSyncRestarts, limit))
+		if slices.ContainsFunc(p.LastLines(), writeFailure.MatchString) {
+			a.fault = drivers.Because(forestall.RepairHost, "free space on this node's data disk, or repair it", fmt.Errorf("%w, because the replica cannot write to its disk", errSyncRestarts))
+		}
 	}
 	d.syncs.Store(p.String(), a)
 	return a.fault

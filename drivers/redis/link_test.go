@@ -6,9 +6,12 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/conformance"
+	"github.com/forestall/forestall/internal/testkit/need"
 )
 
 // wantCause checks that a rejoin of the replica fails with the given cause, and a remedy with the given words.
@@ -69,4 +72,15 @@ func TestRestartingSynchronizationNamesTheBufferLimit(t *testing.T) {
 	g.wantValue(g.replica, "old")
 	mustAdmin(t, g.writer, "CONFIG", "SET", "client-output-buffer-limit", "replica 0 0 0", "rdb-key-save-delay", "0")
 	conformance.Until(t, "the replica is ready", func() bool { return g.Observe(t, g.standby).Ready })
+}
+
+func TestRestartingSynchronizationNamesTheFullDisk(t *testing.T) {
+	need.Root(t, "mount a small disk")
+	g := newReplicated(t, map[string]string{"repl-diskless-load": "disabled", "rdbcompression": "no"})
+	crash(t, g.standby)
+	data := dirOf(g.standby.Dir).Data()
+	noError(t, unix.Mount("tmpfs", data, "tmpfs", 0, "size=64k"))
+	t.Cleanup(func() { noError(t, unix.Unmount(data, unix.MNT_DETACH)) })
+	must(t, g.primary, "SET", "big", strings.Repeat("x", 128<<10))
+	g.wantCause(forestall.RepairHost, "disk")
 }
