@@ -14,6 +14,7 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/internal/file/durable"
+	"github.com/forestall/forestall/internal/file/kept"
 )
 
 // Entry holds the fields common to all state files. A driver's record type embeds it.
@@ -200,9 +201,12 @@ func (b Book[R, P]) Leave(ref drivers.Ref, spared ...string) (r R, there bool, e
 }
 
 // Remove deletes paths and then the state file, so an interrupted call can be
-// repeated.
+// repeated. It spares a path in which a volume is mounted.
 func (b Book[R, P]) Remove(p Place, paths ...string) error {
 	for _, path := range paths {
+		if kept.CheckUnmounted(path) != nil {
+			continue
+		}
 		if err := os.RemoveAll(path); err != nil {
 			return err
 		}

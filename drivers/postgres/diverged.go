@@ -74,6 +74,8 @@ type surplus struct {
 	from   uint64 // the fork point
 	inWAL  bool   // keeping the WAL from there on is enough
 	reason string
+	// retired is true if no new copy needs the path.
+	retired bool
 }
 
 // assessDiverged examines the WAL that a stopped server has beyond its source's history.

@@ -120,7 +120,11 @@ func discardData(ref drivers.Ref, p resourceDir, r *record, old surplus) error {
 			return err
 		}
 	}
-	keptAt, err := dispose.Path(ref, p.Data(), old.Evidence, old.reason)
+	free := dispose.Path
+	if old.retired {
+		free = dispose.Leave
+	}
+	keptAt, err := free(ref, p.Data(), old.Evidence, old.reason)
 	if keptAt != "" && noAccount == nil {
 		_ = isolateKept(keptAt, a) // damaged data may have no configuration
 	}

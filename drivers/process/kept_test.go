@@ -2,13 +2,17 @@ package process
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/forestall/forestall/internal/file/kept"
+	"github.com/forestall/forestall/internal/testkit/need"
 )
 
 func TestDeprovisionKeepsFilesUnlessTheTaskDiscardsThem(t *testing.T) {
@@ -67,4 +71,35 @@ func TestUnusedStandbyKeepsOnlyFilesThatItsStartDidNotCreate(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestDataVolumeIsRequiredAtRestartAndKeptAtRemoval(t *testing.T) {
+	need.Root(t, "mount a volume")
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	d, ref := started(t, "volume", nil)
+	data := filepath.Join(ref.Dir, "data")
+	mount := func() {
+		must(errors.Join(unix.Mount("tmpfs", data, "tmpfs", 0, ""), os.WriteFile(data+"/orders", nil, 0o600)))
+	}
+	t.Cleanup(func() { _ = unix.Unmount(data, unix.MNT_DETACH) })
+	must(errors.Join(Stop(t.Context(), ref.Dir, ref.Resource, ""), os.Remove(data+"/starts")))
+	mount()
+	_, err := d.Restart(t.Context(), ref)
+	must(errors.Join(err, Stop(t.Context(), ref.Dir, ref.Resource, ""), unix.Unmount(data, unix.MNT_DETACH)))
+	if _, err := d.Restart(t.Context(), ref); !strings.Contains(fmt.Sprint(err), "mount") {
+		t.Errorf("a start without the volume returned %v", err)
+	}
+	mount()
+	ref.DiscardData = true
+	res, err := d.Deprovision(t.Context(), ref)
+	must(err)
+	if _, err := os.Stat(data + "/orders"); err != nil || !strings.Contains(res.Message, "kept in "+data) {
+		t.Errorf("%s: %v", res.Message, err)
+	}
+	must(errors.Join(unix.Unmount(data, unix.MNT_DETACH), os.RemoveAll(ref.Dir)))
 }

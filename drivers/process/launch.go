@@ -48,6 +48,9 @@ func (d *Driver) start(ctx context.Context, ref drivers.Ref) (record, error) {
 		if err := d.checkStopped(ctx, ref, *r); err != nil {
 			return err
 		}
+		if err := r.checkVolume(ref); err != nil {
+			return err
+		}
 		if err := r.assignPort(ref); err != nil {
 			return err
 		}

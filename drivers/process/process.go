@@ -402,7 +402,7 @@ func (d *Driver) remove(ctx context.Context, ref drivers.Ref) (keptAt string, _ 
 	if r.OwnData {
 		e := dispose.OfTask(ref)
 		e.Empty = r.hasOnlyStartFiles(ref)
-		if keptAt, err = dispose.Path(ref, p.Data(), e, dispose.RetiredReason); err != nil {
+		if keptAt, err = dispose.Leave(ref, p.Data(), e, dispose.RetiredReason); err != nil {
 			return "", err
 		}
 	}

@@ -42,6 +42,8 @@ type record struct {
 	Launched *launchConfig `json:"launched,omitempty"`
 	// StartFilesUntil is the latest ctime among the files that a standby's first start created. An activation clears it.
 	StartFilesUntil int64 `json:"start_files_until,omitempty"`
+	// OnVolume is true if the data directory was on its own volume at the last start.
+	OnVolume bool `json:"on_volume,omitempty"`
 	// LogStart holds the sizes of stdout and stderr before the last start.
 	LogStart [2]int64 `json:"log_start,omitzero"`
 }

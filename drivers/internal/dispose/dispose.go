@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/internal/disposal"
@@ -25,7 +26,7 @@ func Path(ref drivers.Ref, path string, e disposal.Evidence, reason string) (kep
 		if kept.CheckUnmounted(path) == nil {
 			return "", os.RemoveAll(path)
 		}
-		reason = "a volume is mounted in the directory, and others may use it"
+		reason = mountedReason
 	}
 	inside := strings.HasPrefix(absolute(path), absolute(ref.Dir)+string(filepath.Separator))
 	if keptAt, err = storeOf(ref).SetAside(entry(ref, path, reason), !inside); err != nil {
@@ -37,9 +38,19 @@ func Path(ref drivers.Ref, path string, e disposal.Evidence, reason string) (kep
 // RetiredReason explains why Deprovision has kept files.
 const RetiredReason = "the resource was removed, and no other copy was verified to contain its files"
 
-// Retired is Path for Deprovision, with the evidence of the task.
+const mountedReason = "a volume is mounted in the directory, and others may use it"
+
+// Leave is like Path, for a resource that is being removed. A mount point cannot be moved, so it is kept in place.
+func Leave(ref drivers.Ref, path string, e disposal.Evidence, reason string) (keptAt string, err error) {
+	if keptAt, err = Path(ref, path, e, reason); errors.Is(err, syscall.EBUSY) && kept.CheckUnmounted(path) != nil {
+		return path, Register(ref, path, mountedReason)
+	}
+	return keptAt, err
+}
+
+// Retired is Leave with the evidence of the task.
 func Retired(ref drivers.Ref, path string) (keptAt string, err error) {
-	return Path(ref, path, OfTask(ref), RetiredReason)
+	return Leave(ref, path, OfTask(ref), RetiredReason)
 }
 
 // OfTask returns the evidence that the leader has sent with a Deprovision task.
