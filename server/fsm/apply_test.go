@@ -177,6 +177,9 @@ func TestGroupCannotBeAppliedDuringDeletion(t *testing.T) {
 		t.Errorf("applied: %v", err)
 	}
 	r.must(DeleteNode{ID: "e1", Gone: true}) // removes the group's last resource
+	if r.s.LastReleased("shop") != 1 {
+		t.Error("a new resource could get the directory that shop-1 has left")
+	}
 	if err := r.do("alice", PutGroup{Spec: spec("shop", forestall.Multi)}); !errors.Is(err, forestall.ErrRefused) || len(r.s.ResourcesOf("shop")) > 0 {
 		t.Errorf("applied during a deletion with no resources left: %v", err)
 	}

@@ -67,6 +67,9 @@ func (t *tx) deleteNode(c DeleteNode) error {
 			return fmt.Errorf("remove node %s: %w", c.ID, err)
 		}
 	}
+	if t.Has(PositiveProof) { // their directories remain, and the host may join again
+		t.reserveIDs(left)
+	}
 	for _, r := range left {
 		t.keepHost(r)
 		t.unroute(r)

@@ -11,14 +11,14 @@ import (
 )
 
 // LastReleased returns the highest N for which a resource named PREFIX-N belonged to a group
-// that was released, or 0. Such a resource keeps its directory and may still be running, so a new
+// that was released or to a node that was removed, or 0. Such a resource keeps its directory and may still be running, so a new
 // one needs a higher number.
 func (s State) LastReleased(prefix string) int {
 	n, _ := s.released.get(prefix)
 	return n
 }
 
-// reserveIDs records the resources of a group that is being released.
+// reserveIDs records resources that are forgotten, but not removed from their hosts.
 func (t *tx) reserveIDs(resources []forestall.Resource) {
 	for _, r := range resources {
 		id := string(r.ID)
