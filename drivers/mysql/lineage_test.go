@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/drivers"
 )
 
 func (n *node) resetLog() {
@@ -71,4 +72,13 @@ func TestStandbyWithReplicationFilterIsNoCandidateAndIsCopied(t *testing.T) {
 	}
 	b.join(a)
 	b.hasAll(w)
+}
+
+func TestDataOfAnotherDatabaseIsNeitherReplacedNorDeleted(t *testing.T) {
+	l := newLab(t)
+	a, other := l.primary(), l.node("other")
+	other.do((*Driver).Provision)
+	_, err := other.try((*Driver).Provision, with(a))
+	contains(t, err, "not a copy of the database")
+	contains(t, other.do((*Driver).Deprovision, func(r *drivers.Ref) { r.DiscardData = true }).Message, "kept in")
 }

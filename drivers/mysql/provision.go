@@ -23,7 +23,10 @@ func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result
 	if err := stateFile.CheckUnused(owned.PlaceOf(ref.Dir)); err != nil {
 		return drivers.Result{}, ref.Wrap("provision", err)
 	}
-	return d.task(ctx, "provision", ref, (*server).provision)
+	return d.task(ctx, "provision", ref, func(s *server, ctx context.Context) (drivers.Result, error) {
+		res, err := s.provision(ctx)
+		return res, stateFile.NoteRefusal(s.dir, &s.r, err)
+	})
 }
 
 func (s *server) provision(ctx context.Context) (res drivers.Result, err error) {

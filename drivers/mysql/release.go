@@ -114,7 +114,7 @@ func (s *server) remove(ctx context.Context) (drivers.Result, error) {
 		return drivers.Result{}, err
 	}
 	if s.r.Adopted == nil && s.r.OwnData && s.r.Usable { // the relay log may hold the only copy of a commit
-		s.ref.DiscardData = s.ref.DiscardData && !s.r.Errant // positions do not count errant transactions
+		s.ref.DiscardData = s.ref.DiscardData && !s.r.Refused && !s.r.Errant // positions do not count errant transactions
 		for _, dir := range []string{s.dir.Data(), s.logDir()} {
 			keptAt, err := dispose.Retired(s.ref, dir)
 			if err != nil {

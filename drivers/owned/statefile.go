@@ -26,6 +26,9 @@ type Entry struct {
 	Port     int                  `json:"port"`
 	OwnData  bool                 `json:"own_data,omitempty"` // the driver created the data and may remove it
 	Portless bool                 `json:"portless,omitempty"` // the resource is a worker
+	// Refused is true if the last conclusive Provision declined to replace the data, which may be newer than
+	// the source's or belong to an earlier cluster. Deprovision then keeps it.
+	Refused bool `json:"refused,omitempty"`
 }
 
 func (e *Entry) entry() *Entry { return e }
@@ -125,6 +128,14 @@ func (b Book[R, P]) AdmitAnd(ref drivers.Ref, edit func(P) error) (R, error) {
 		return edit(r)
 	})
 	return r, err
+}
+
+// NoteRefusal updates Entry.Refused from the result of a Provision, and returns that result.
+func (b Book[R, P]) NoteRefusal(p Place, r P, result error) error {
+	if result != nil && !errors.Is(result, forestall.ErrRefused) || !r.entry().OwnData {
+		return result
+	}
+	return errors.Join(result, b.Edit(p, r, func(r P) { r.entry().Refused = result != nil }))
 }
 
 // Edit applies edit to r, which was read from p, and stores the record if it changed.

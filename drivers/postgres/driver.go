@@ -355,6 +355,7 @@ func (d *Driver) remove(ctx context.Context, ref drivers.Ref) (note string, err 
 		note += fmt.Sprintf("; the adopted data remains in %s and is read-only until %s is removed", r.Adopted.Data, standbySignal)
 	}
 	paths := []string{p.copy(), p.divergedWAL(), p.Drill().String(), p.Run(), p.Conf(), p.Log()}
+	ref.DiscardData = ref.DiscardData && !r.Refused
 	if err := discardData(ref, p, &r, surplus{Evidence: dispose.OfTask(ref), reason: dispose.RetiredReason, retired: true}); err != nil {
 		return "", err
 	}

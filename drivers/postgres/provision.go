@@ -48,7 +48,7 @@ func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result
 		return drivers.Result{Address: r.Address(ref.Host), Position: r.RestsAt, Message: "the warm standby is already provisioned"}, nil
 	}
 	began := time.Now()
-	if err := d.provision(ctx, ref, &r); err != nil {
+	if err := stateFile.NoteRefusal(p.Place, &r, d.provision(ctx, ref, &r)); err != nil {
 		return drivers.Result{}, ref.Wrap("provision", withCause(err))
 	}
 	s, err := d.awaitCatchUp(ctx, ref, p, r)

@@ -743,6 +743,9 @@ func TestBackupHookReplacesBaseBackup(t *testing.T) {
 	if _, err := b.Try(t, (*Driver).Provision, other); !errors.Is(err, forestall.ErrRefused) || !strings.Contains(err.Error(), "system") {
 		t.Errorf("got %v", err)
 	}
+	other.DiscardData = true // the leader takes it for an unfinished copy
+	b.Do(t, (*Driver).Deprovision, other)
+	b.wantKept(t, 1)
 }
 
 func TestBaseBackupPrefersStandbyAndFallsBackToPrimary(t *testing.T) {

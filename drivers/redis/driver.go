@@ -116,6 +116,7 @@ func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result
 	}
 	began := time.Now()
 	s, err := d.provision(ctx, ref, &r)
+	err = stateFile.NoteRefusal(dirOf(ref.Dir).Place, &r, err)
 	return drivers.Result{
 		Address: r.Address(ref.Host), Position: s.position(),
 		Message: fmt.Sprintf("ready at position %s after %v", s.position(), time.Since(began).Round(time.Millisecond)),
@@ -608,6 +609,7 @@ func (d *Driver) remove(ctx context.Context, ref drivers.Ref) (keptAt string, er
 	if !there {
 		return "", Stop(ctx, ref.Dir)
 	}
+	ref.DiscardData = ref.DiscardData && !r.Refused
 	unused, err := prepareRemoval(ctx, ref, p, r)
 	if err == nil {
 		err = r.change(p, func(r *record) { r.Unused = r.Unused && unused })

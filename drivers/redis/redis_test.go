@@ -343,6 +343,8 @@ func TestRejoinRefusesSourceWithOlderTimeline(t *testing.T) {
 	if _, err := b.Try(t, (*Driver).Provision, standby); !errors.Is(err, forestall.ErrRefused) || !strings.Contains(err.Error(), "would erase it") {
 		t.Error(err)
 	}
+	standby.DiscardData = true // the leader takes it for an unfinished copy
+	wantReply(t, b.Do(t, (*Driver).Deprovision, standby).Message, "kept in")
 }
 
 func TestPasswordsAreNotOnDiskOrCommandLine(t *testing.T) {
