@@ -69,16 +69,20 @@ func prepareRemoval(ctx context.Context, ref drivers.Ref, p resourceDir, r recor
 	}
 	query, cancel := context.WithTimeout(ctx, 2*queryTimeout)
 	defer cancel()
+	var s state
 	c, err := connectLocal(query, ref, p)
-	if err != nil { // only its files can be kept
+	if err == nil {
+		defer c.Close()
+		s, err = queryState(query, c)
+	}
+	switch _, runs := p.server(); {
+	case err == nil && s.timeline != 0:
+		err = persist(ctx, ref, p)
+	case err == nil, !runs, r.Unused, !ref.Spec.Capabilities().Volatile: // its files have all that can be kept
 		return r.Unused, nil
 	}
-	defer c.Close()
-	if s, err := queryState(query, c); err != nil || s.timeline == 0 {
-		return r.Unused, nil
-	}
-	if err := persist(ctx, ref, p); err != nil {
-		return false, fmt.Errorf("the data may have no other copy, and could not be saved; free disk space, or kill the server to give it up: %w", err)
+	if err != nil {
+		return false, fmt.Errorf("the data may have no other copy, and could not be saved; check the server and its disk, or kill it to give the data up: %w", err)
 	}
 	return false, nil
 }

@@ -4,6 +4,7 @@ import (
 	"io/fs"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 )
 
@@ -42,6 +43,11 @@ func TestRemovalKeepsDataThatIsOnlyInMemory(t *testing.T) {
 	g.write("in memory")
 	g.writer.DiscardData, g.standby.DiscardData = true, false
 	g.Do(t, (*Driver).Deprovision, g.writer)
+	server, _ := dirOf(g.standby.Dir).server()
+	noError(t, server.Signal(syscall.SIGSTOP))
+	_, err := g.Try(t, (*Driver).Deprovision, g.standby)
+	wantError(t, err, "could not be saved")
+	noError(t, server.Signal(syscall.SIGCONT))
 	wantReply(t, g.Do(t, (*Driver).Deprovision, g.standby).Message, "kept in")
 	g.wantKept("in memory")
 }
