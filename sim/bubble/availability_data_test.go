@@ -3,6 +3,7 @@ package bubble
 import (
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
@@ -73,6 +74,26 @@ func (l layout) serviceWithFiles(r *rand.Rand) (groupPlan, []faultStep) {
 		g.Standbys = nil
 	}
 	return g, []faultStep{{kind: oneOf(r, hostPower, hostPower, hostIsolation, instanceBreak), lasts: secondsBetween(r, 15, 25), await: true, pause: 40 * time.Second}}
+}
+
+// addStandbyIfFilesPreventSpreading follows the status's advice for a service whose instances have ended up
+// on one host. Forestall must not replace one of them, because clients would lose its files.
+func (c *availabilityCheck) addStandbyIfFilesPreventSpreading(g *watchedGroup) {
+	serving := g.serving()
+	pinned := len(serving) > 1 && !slices.ContainsFunc(serving, func(i fake.Instance) bool {
+		return i.Location != serving[0].Location || !strings.Contains(i.Command, "--store")
+	})
+	if !pinned || time.Since(c.changedAt) < restoreBound/2 {
+		return
+	}
+	spec := c.Group(g.spec.ID).Spec
+	if !slices.ContainsFunc(spec.Standbys, func(rule forestall.StandbyRule) bool { return rule.When.Always }) {
+		other := slices.IndexFunc(c.locations, func(p *location) bool {
+			return p.environment != string(spec.Home) && slices.Contains(c.hosts(), p.name)
+		})
+		spec.Standbys = []forestall.StandbyRule{{Environment: forestall.EnvironmentID(c.locations[other].environment), When: forestall.StandbyWhen{Always: true}}}
+		c.Apply(spec)
+	}
 }
 
 // hitReplication impairs the replication to the target standby, or to all standbys of its group. Only one

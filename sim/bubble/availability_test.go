@@ -163,6 +163,7 @@ func (c *availabilityCheck) restore(property string, protected map[forestall.Gro
 			shown := c.shownProtected()
 			for _, g := range c.watched {
 				if protected[g.spec.ID] && !shown[g.spec.ID] && g.fenceable() {
+					c.addStandbyIfFilesPreventSpreading(g)
 					open = append(open, violation{g, property, "it was shown as protected before the faults, and is not now"})
 				}
 			}
