@@ -34,7 +34,7 @@ for daemon; do
 			[supervisorctl]
 			serverurl=unix:///run/lab-supervisor.sock
 			[program:job]
-			command=/bin/busybox sh /work/job
+			command=/bin/busybox sh /jobs/job
 			autostart=false
 			autorestart=false
 		END
