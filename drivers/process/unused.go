@@ -14,8 +14,8 @@ import (
 	"github.com/forestall/forestall/drivers/owned"
 )
 
-// The files that a standby creates while it starts, such as a PID file, are no data: every start creates
-// them again. Any later file may be, even if the standby never had a client.
+// The files that a standby creates while it starts, such as a PID file, may be deleted, because every start
+// creates them again. Later files are kept, even if the standby never had a client.
 
 // startsFromNothing reports whether the instance has no files yet, and gets none from others during its start.
 func startsFromNothing(ref drivers.Ref) bool {
