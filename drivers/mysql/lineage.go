@@ -1,7 +1,6 @@
 package mysql
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -83,8 +82,10 @@ func (s *server) trackLog(ctx context.Context) error {
 func (s *server) beginLineage(ctx context.Context) error {
 	s.warn("the binary log was reset or filtered, so each standby needs a new copy")
 	h := history{Lineage: databaseOf(s.r.History.Lineage) + rand.Text()[databaseIDLength:], Timeline: s.r.History.Timeline + 1}
-	err := s.ensure(ctx, adminWrites, setting{"gtid_slave_pos", ""})
-	if err = cmp.Or(err, s.exec(ctx, "UPDATE forestall.writer SET lineage = ?, timeline = ?, since = 0", h.Lineage, h.Timeline)); err != nil {
+	if err := s.ensure(ctx, adminWrites, setting{"gtid_slave_pos", ""}); err != nil {
+		return err
+	}
+	if err := s.exec(ctx, "UPDATE forestall.writer SET lineage = ?, timeline = ?, since = 0", h.Lineage, h.Timeline); err != nil {
 		return err
 	}
 	if err := s.change(func(r *record) { r.History = h }); err != nil {

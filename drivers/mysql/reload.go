@@ -99,7 +99,7 @@ func (s *server) maintain(ctx context.Context, p *process) error {
 		return err
 	}
 	s.reserveSessions(ctx, p)
-	if s.isPrimary() { // first, because a copy blocks its write
+	if s.isPrimary() { // before serveCopies, because a backup would block the write of a new lineage
 		err = s.trackLog(ctx)
 	} else {
 		err = s.noteFilters(st)
