@@ -32,6 +32,19 @@ func filtersIn(rows ...mysqllogin.Row) string {
 	return strings.Join(slices.Compact(found), ", ")
 }
 
+// filtersSeen describes a filter that the standby has or had, or returns "". A status check cannot write the
+// state file, so the filter stays in memory until noteFilters stores it.
+func (s *server) filtersSeen(replica mysqllogin.Row) string {
+	filters, p := filtersIn(replica), s.running()
+	if p == nil || s.r.Filtered != "" {
+		return cmp.Or(s.r.Filtered, filters)
+	}
+	if filters != "" {
+		p.filtered.Store(&filters)
+	}
+	return *cmp.Or(p.filtered.Load(), &filters)
+}
+
 // noteFilters stores that a standby has a filter, because its removal does not bring the changes back.
 func (s *server) noteFilters(st status) error {
 	return s.change(func(r *record) { r.Filtered = cmp.Or(r.Filtered, st.filtered) })

@@ -61,12 +61,14 @@ func TestStandbyWithReplicationFilterIsNoCandidateAndIsCopied(t *testing.T) {
 	unfit := func(o forestall.Observed) bool {
 		return !o.Ready && strings.Contains(o.ReadyWhy, "replicate_wild_ignore_table = app.t") && !o.Data.Replayed.Known()
 	}
+	resume := b.pauseAgent() // only a status check sees the filter
 	filter("('app.t')", "'app.t'")
 	w := a.acknowledges(a.write(1, 3), 3)
 	b.until("names the filter", unfit)
+	filter("()", "''")
+	resume()
 	_, err := b.reload()
 	must(t, err)
-	filter("()", "''")
 	if o, err := newDriver().Monitor(t.Context(), b.ref); err != nil || !unfit(o) {
 		t.Errorf("after the filter's removal and a restart of the agent: %+v, %v", o, err)
 	}

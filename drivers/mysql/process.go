@@ -108,6 +108,7 @@ type process struct {
 	relay          atomic.Pointer[relayScan]
 	mismatch       atomic.Pointer[string] // what a standby could not take over from the primary
 	diverged       atomic.Pointer[string] // why the primary does not contain a standby's data
+	filtered       atomic.Pointer[string] // a replication filter that any status check has seen
 	reconnecting   atomic.Bool            // a change of the connection was interrupted
 	servedRequests sync.Map               // the copy requests, by session ID
 

@@ -130,7 +130,7 @@ func (s *server) status(ctx context.Context) (st status, err error) {
 	}
 	st.errant = st.applied.From(st.server["identity"]).Minus(s.r.Own)
 	st.applied, st.received = st.applied.Minus(st.errant), st.received.Minus(st.errant)
-	st.lacks, st.filtered = s.r.Lacks.Minus(st.received), cmp.Or(s.r.Filtered, filtersIn(st.replica))
+	st.lacks, st.filtered = s.r.Lacks.Minus(st.received), s.filtersSeen(st.replica)
 	if s.r.MariaDB && !st.tracksRelayLog() {
 		relayed, err := s.scanRelayLog(ctx)
 		st.received = st.received.Union(relayed)
