@@ -153,6 +153,7 @@ func statusOf(r Router, wanted map[forestall.GroupID]bool) (all []forestall.Rout
 func mergeStatus(a, b forestall.RouterStatus) forestall.RouterStatus {
 	out := forestall.RouterStatus{Group: a.Group, Version: min(a.Version, b.Version), Waiting: a.Waiting + b.Waiting, Asked: a.Asked + b.Asked}
 	out.Error = strings.Join(slices.DeleteFunc([]string{a.Error, b.Error}, func(s string) bool { return s == "" }), "; ")
+	out.Refused, out.Limited = a.Refused+b.Refused, a.Limited+b.Limited
 	out.Unchecked = slices.Concat(a.Unchecked, b.Unchecked)
 	out.Endpoints = slices.Clone(a.Endpoints)
 	for _, e := range b.Endpoints {

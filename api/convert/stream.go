@@ -201,9 +201,14 @@ func fromPosition(p *forestallpb.Position) forestall.Position {
 func RouterStatus(s forestall.RouterStatus) *forestallpb.RouterStatus {
 	return &forestallpb.RouterStatus{
 		Group: string(s.Group), Version: s.Version, Waiting: int32(s.Waiting), Error: s.Error, Unchecked: s.Unchecked, Asked: s.Asked,
-		Reads: all(s.Reads, readStatus), ReadError: s.ReadError,
+		Reads: all(s.Reads, readStatus), ReadError: s.ReadError, Refused: s.Refused, Limited: s.Limited,
 		Endpoints: all(s.Endpoints, func(e forestall.EndpointStatus) *forestallpb.EndpointStatus {
-			return &forestallpb.EndpointStatus{Resource: string(e.Resource), Open: int32(e.Open), Held: int32(e.Held), Cut: int32(e.Cut), Total: e.Total, Failed: e.Failed, Errors: e.Errors, Served: e.Served, Latency: latency(e.Latency), LongestWait: Duration(e.LongestWait), Bytes: e.Bytes, Lost: e.Lost, Why: e.Why, Copies: copies(e.Copies)}
+			return &forestallpb.EndpointStatus{
+				Resource: string(e.Resource), Open: int32(e.Open), Held: int32(e.Held), Cut: int32(e.Cut), Total: e.Total, Failed: e.Failed, Bytes: e.Bytes,
+				Errors: e.Errors, Served: e.Served, Latency: latency(e.Latency), LongestWait: Duration(e.LongestWait), Lost: e.Lost, Why: e.Why, Copies: copies(e.Copies),
+				Unanswered: e.Unanswered, Abandoned: e.Abandoned, Rejected: e.Rejected, Durations: latency(e.Durations),
+				Advancing: int32(e.Advancing), Stalled: int32(e.Stalled),
+			}
 		}),
 	}
 }
@@ -212,11 +217,13 @@ func RouterStatus(s forestall.RouterStatus) *forestallpb.RouterStatus {
 func FromRouterStatus(s *forestallpb.RouterStatus) forestall.RouterStatus {
 	return forestall.RouterStatus{
 		Group: forestall.GroupID(s.GetGroup()), Version: s.GetVersion(), Waiting: int(s.GetWaiting()), Error: s.GetError(), Unchecked: s.GetUnchecked(), Asked: s.GetAsked(),
-		Reads: all(s.GetReads(), fromReadStatus), ReadError: s.GetReadError(),
+		Reads: all(s.GetReads(), fromReadStatus), ReadError: s.GetReadError(), Refused: s.GetRefused(), Limited: s.GetLimited(),
 		Endpoints: all(s.GetEndpoints(), func(e *forestallpb.EndpointStatus) forestall.EndpointStatus {
 			return forestall.EndpointStatus{
 				Resource: forestall.ResourceID(e.GetResource()), Open: int(e.GetOpen()), Held: int(e.GetHeld()), Cut: int(e.GetCut()), Total: e.GetTotal(), Failed: e.GetFailed(), Bytes: e.GetBytes(),
 				Errors: e.GetErrors(), Served: e.GetServed(), Latency: fromLatency(e.GetLatency()), LongestWait: forestall.Duration(e.GetLongestWait().AsDuration()), Lost: e.GetLost(), Why: e.GetWhy(), Copies: fromCopies(e.GetCopies()),
+				Unanswered: e.GetUnanswered(), Abandoned: e.GetAbandoned(), Rejected: e.GetRejected(), Durations: fromLatency(e.GetDurations()),
+				Advancing: int(e.GetAdvancing()), Stalled: int(e.GetStalled()),
 			}
 		}),
 	}

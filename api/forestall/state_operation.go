@@ -110,6 +110,18 @@ type Operation struct {
 	Move string `json:"move,omitempty"`
 	// Code classifies Error.
 	Code ReasonCode `json:"code,omitempty"`
+	// Checks holds the results of the canary analysis.
+	Checks []CanaryCheck `json:"checks,omitempty"`
+}
+
+// CanaryCheck compares the destination of a rollout or move with the other instances in one respect.
+type CanaryCheck struct {
+	// Name is errors, unanswered, latency or 4xx for client requests. Other checks are named after their signal.
+	Name   string    `json:"name"`
+	Result Judgement `json:"result"`
+	// Canary and Baseline are the measurements of the two sides, as text.
+	Canary   string `json:"canary"`
+	Baseline string `json:"baseline"`
 }
 
 // Judgement is the result of canary analysis.

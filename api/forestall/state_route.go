@@ -39,6 +39,10 @@ type RouterStatus struct {
 	// Asked counts client connections (requests for protocol http) since the router
 	// started. It excludes traffic through integrations.
 	Asked uint64 `json:"asked,omitempty"`
+	// Refused counts those of Asked that reached no endpoint. Limited counts those of Refused
+	// that exceeded the group's share of the router.
+	Refused uint64 `json:"refused,omitempty"`
+	Limited uint64 `json:"limited,omitempty"`
 	// Reads lists the resources behind the read-only address.
 	Reads []ReadStatus `json:"reads,omitempty"`
 	// ReadError explains why the node cannot serve the read-only address or the role checks.
@@ -59,16 +63,26 @@ type EndpointStatus struct {
 	// Held counts PostgreSQL sessions that are paused between transactions. Stopping the
 	// endpoint does not interrupt them.
 	Held   int    `json:"held,omitempty"`
-	Total  uint64 `json:"total"`  // connections since the router started
-	Failed uint64 `json:"failed"` // connections that failed or closed before the first response byte
-	// Errors counts connections whose first response had an HTTP status of 500 or above, and gRPC calls
-	// with the status of a server error.
+	Total  uint64 `json:"total"`  // requests, or outside HTTP connections, since the router started
+	Failed uint64 `json:"failed"` // failed connection attempts, and requests without a complete response
+	// Unanswered counts those of Failed that ran out of time, or whose client gave up when the
+	// response was overdue. Abandoned counts the other requests that a client gave up.
+	Unanswered uint64 `json:"unanswered,omitempty"`
+	Abandoned  uint64 `json:"abandoned,omitempty"`
+	// Errors counts HTTP statuses of 500 or above, and gRPC calls with the status of a server error.
 	Errors uint64 `json:"errors,omitempty"`
 	Bytes  uint64 `json:"bytes"` // bytes transferred in both directions
-	// Served counts the other HTTP responses and gRPC calls.
-	Served uint64 `json:"served,omitempty"`
+	// Served counts the other complete HTTP responses and gRPC calls, and the event streams and WebSockets
+	// that were opened. Rejected counts those of Served with a 4xx status or its gRPC equivalent.
+	Served   uint64 `json:"served,omitempty"`
+	Rejected uint64 `json:"rejected,omitempty"`
 	// Latency counts the requests, or with protocol tcp the first of each connection, by response time.
 	Latency LatencyCounts `json:"latency,omitzero"`
+	// Durations counts the requests that have ended by the total time that they waited for the endpoint.
+	Durations LatencyCounts `json:"durations,omitzero"`
+	// Advancing counts those of Open that have just received data, and Stalled those whose data is overdue.
+	Advancing int `json:"advancing,omitempty"`
+	Stalled   int `json:"stalled,omitempty"`
 	// LongestWait is the age of the oldest open request whose response has not begun.
 	LongestWait Duration `json:"longest_wait,omitempty"`
 	// Cut counts the connections (requests and streams for protocol http) that the router

@@ -1022,8 +1022,9 @@ type HistorySeries struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Group    string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
 	Resource string                 `protobuf:"bytes,2,opt,name=resource,proto3" json:"resource,omitempty"`
-	// "score" for the Failure Score. From the routers: "router.requests" and "router.errors" per second, and
-	// "router.latency", the 95th percentile in seconds. Otherwise as in Evidence.signal.
+	// "score" for the Failure Score. From the routers: "router.requests", "router.errors", "router.unanswered" and
+	// "router.4xx" per second, "router.stalled" open requests, and "router.latency", the 95th percentile in seconds.
+	// Without a resource, they count the requests that reached none. Otherwise as in Evidence.signal.
 	Signal        string               `protobuf:"bytes,3,opt,name=signal,proto3" json:"signal,omitempty"`
 	Unit          string               `protobuf:"bytes,4,opt,name=unit,proto3" json:"unit,omitempty"`
 	Limit         float64              `protobuf:"fixed64,5,opt,name=limit,proto3" json:"limit,omitempty"`       // The latest limit, or 0 if there is none.

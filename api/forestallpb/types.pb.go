@@ -7478,6 +7478,7 @@ type Operation struct {
 	Progress      *RolloutProgress     `protobuf:"bytes,410,opt,name=progress,proto3" json:"progress,omitempty"`                            // set for a rollout that covers the whole group
 	Move          string               `protobuf:"bytes,420,opt,name=move,proto3" json:"move,omitempty"`                                    // drain, environment move or evacuation that started it
 	Code          string               `protobuf:"bytes,421,opt,name=code,proto3" json:"code,omitempty"`                                    // classifies the error: withdrawn, primary-not-serving, outdated-data, or empty
+	Checks        []*CanaryCheck       `protobuf:"bytes,820,rep,name=checks,proto3" json:"checks,omitempty"`                                // results of the canary analysis; GetOperation includes those of the current step
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7827,6 +7828,82 @@ func (x *Operation) GetCode() string {
 	return ""
 }
 
+func (x *Operation) GetChecks() []*CanaryCheck {
+	if x != nil {
+		return x.Checks
+	}
+	return nil
+}
+
+// CanaryCheck compares the destination of a rollout or move with the other instances in one respect.
+type CanaryCheck struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`         // errors, unanswered, latency or 4xx for client requests; otherwise the name of a signal
+	Result        string                 `protobuf:"bytes,2,opt,name=result,proto3" json:"result,omitempty"`     // pass, inconclusive or fail
+	Canary        string                 `protobuf:"bytes,3,opt,name=canary,proto3" json:"canary,omitempty"`     // the destination's measurement, as text
+	Baseline      string                 `protobuf:"bytes,4,opt,name=baseline,proto3" json:"baseline,omitempty"` // that of the other instances
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CanaryCheck) Reset() {
+	*x = CanaryCheck{}
+	mi := &file_forestall_v1_types_proto_msgTypes[73]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CanaryCheck) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CanaryCheck) ProtoMessage() {}
+
+func (x *CanaryCheck) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[73]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CanaryCheck.ProtoReflect.Descriptor instead.
+func (*CanaryCheck) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{73}
+}
+
+func (x *CanaryCheck) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *CanaryCheck) GetResult() string {
+	if x != nil {
+		return x.Result
+	}
+	return ""
+}
+
+func (x *CanaryCheck) GetCanary() string {
+	if x != nil {
+		return x.Canary
+	}
+	return ""
+}
+
+func (x *CanaryCheck) GetBaseline() string {
+	if x != nil {
+		return x.Baseline
+	}
+	return ""
+}
+
 // RolloutProgress is the state of a rollout across the instances of its group.
 type RolloutProgress struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -7846,7 +7923,7 @@ type RolloutProgress struct {
 
 func (x *RolloutProgress) Reset() {
 	*x = RolloutProgress{}
-	mi := &file_forestall_v1_types_proto_msgTypes[73]
+	mi := &file_forestall_v1_types_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7858,7 +7935,7 @@ func (x *RolloutProgress) String() string {
 func (*RolloutProgress) ProtoMessage() {}
 
 func (x *RolloutProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[73]
+	mi := &file_forestall_v1_types_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7871,7 +7948,7 @@ func (x *RolloutProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutProgress.ProtoReflect.Descriptor instead.
 func (*RolloutProgress) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{73}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *RolloutProgress) GetFrom() *Version {
@@ -7955,7 +8032,7 @@ type Version struct {
 
 func (x *Version) Reset() {
 	*x = Version{}
-	mi := &file_forestall_v1_types_proto_msgTypes[74]
+	mi := &file_forestall_v1_types_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7967,7 +8044,7 @@ func (x *Version) String() string {
 func (*Version) ProtoMessage() {}
 
 func (x *Version) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[74]
+	mi := &file_forestall_v1_types_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7980,7 +8057,7 @@ func (x *Version) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Version.ProtoReflect.Descriptor instead.
 func (*Version) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{74}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Version) GetArtifact() string {
@@ -8011,7 +8088,7 @@ type Revisions struct {
 
 func (x *Revisions) Reset() {
 	*x = Revisions{}
-	mi := &file_forestall_v1_types_proto_msgTypes[75]
+	mi := &file_forestall_v1_types_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8023,7 +8100,7 @@ func (x *Revisions) String() string {
 func (*Revisions) ProtoMessage() {}
 
 func (x *Revisions) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[75]
+	mi := &file_forestall_v1_types_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8036,7 +8113,7 @@ func (x *Revisions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revisions.ProtoReflect.Descriptor instead.
 func (*Revisions) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{75}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *Revisions) GetLatest() int32 {
@@ -8085,7 +8162,7 @@ type Revision struct {
 
 func (x *Revision) Reset() {
 	*x = Revision{}
-	mi := &file_forestall_v1_types_proto_msgTypes[76]
+	mi := &file_forestall_v1_types_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8097,7 +8174,7 @@ func (x *Revision) String() string {
 func (*Revision) ProtoMessage() {}
 
 func (x *Revision) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[76]
+	mi := &file_forestall_v1_types_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8110,7 +8187,7 @@ func (x *Revision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revision.ProtoReflect.Descriptor instead.
 func (*Revision) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{76}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Revision) GetNumber() int32 {
@@ -8142,7 +8219,7 @@ type ManualFailover struct {
 
 func (x *ManualFailover) Reset() {
 	*x = ManualFailover{}
-	mi := &file_forestall_v1_types_proto_msgTypes[77]
+	mi := &file_forestall_v1_types_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8154,7 +8231,7 @@ func (x *ManualFailover) String() string {
 func (*ManualFailover) ProtoMessage() {}
 
 func (x *ManualFailover) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[77]
+	mi := &file_forestall_v1_types_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8167,7 +8244,7 @@ func (x *ManualFailover) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManualFailover.ProtoReflect.Descriptor instead.
 func (*ManualFailover) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{77}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *ManualFailover) GetAcceptDataLoss() bool {
@@ -8208,7 +8285,7 @@ type RolloutSpec struct {
 
 func (x *RolloutSpec) Reset() {
 	*x = RolloutSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[78]
+	mi := &file_forestall_v1_types_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8220,7 +8297,7 @@ func (x *RolloutSpec) String() string {
 func (*RolloutSpec) ProtoMessage() {}
 
 func (x *RolloutSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[78]
+	mi := &file_forestall_v1_types_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8233,7 +8310,7 @@ func (x *RolloutSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutSpec.ProtoReflect.Descriptor instead.
 func (*RolloutSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{78}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *RolloutSpec) GetArtifact() string {
@@ -8306,7 +8383,7 @@ type StepRecord struct {
 
 func (x *StepRecord) Reset() {
 	*x = StepRecord{}
-	mi := &file_forestall_v1_types_proto_msgTypes[79]
+	mi := &file_forestall_v1_types_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8318,7 +8395,7 @@ func (x *StepRecord) String() string {
 func (*StepRecord) ProtoMessage() {}
 
 func (x *StepRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[79]
+	mi := &file_forestall_v1_types_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8331,7 +8408,7 @@ func (x *StepRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepRecord.ProtoReflect.Descriptor instead.
 func (*StepRecord) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{79}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *StepRecord) GetName() string {
@@ -8388,7 +8465,7 @@ type Outcome struct {
 
 func (x *Outcome) Reset() {
 	*x = Outcome{}
-	mi := &file_forestall_v1_types_proto_msgTypes[80]
+	mi := &file_forestall_v1_types_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8400,7 +8477,7 @@ func (x *Outcome) String() string {
 func (*Outcome) ProtoMessage() {}
 
 func (x *Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[80]
+	mi := &file_forestall_v1_types_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8413,7 +8490,7 @@ func (x *Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outcome.ProtoReflect.Descriptor instead.
 func (*Outcome) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{80}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Outcome) GetLabel() string {
@@ -8476,7 +8553,7 @@ type Decision struct {
 
 func (x *Decision) Reset() {
 	*x = Decision{}
-	mi := &file_forestall_v1_types_proto_msgTypes[81]
+	mi := &file_forestall_v1_types_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8488,7 +8565,7 @@ func (x *Decision) String() string {
 func (*Decision) ProtoMessage() {}
 
 func (x *Decision) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[81]
+	mi := &file_forestall_v1_types_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8501,7 +8578,7 @@ func (x *Decision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Decision.ProtoReflect.Descriptor instead.
 func (*Decision) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{81}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Decision) GetId() string {
@@ -8685,7 +8762,7 @@ type Guard struct {
 
 func (x *Guard) Reset() {
 	*x = Guard{}
-	mi := &file_forestall_v1_types_proto_msgTypes[82]
+	mi := &file_forestall_v1_types_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8697,7 +8774,7 @@ func (x *Guard) String() string {
 func (*Guard) ProtoMessage() {}
 
 func (x *Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[82]
+	mi := &file_forestall_v1_types_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8710,7 +8787,7 @@ func (x *Guard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Guard.ProtoReflect.Descriptor instead.
 func (*Guard) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{82}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Guard) GetName() string {
@@ -8764,7 +8841,7 @@ type Hold struct {
 
 func (x *Hold) Reset() {
 	*x = Hold{}
-	mi := &file_forestall_v1_types_proto_msgTypes[83]
+	mi := &file_forestall_v1_types_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8776,7 +8853,7 @@ func (x *Hold) String() string {
 func (*Hold) ProtoMessage() {}
 
 func (x *Hold) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[83]
+	mi := &file_forestall_v1_types_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8789,7 +8866,7 @@ func (x *Hold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hold.ProtoReflect.Descriptor instead.
 func (*Hold) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{83}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Hold) GetMode() string {
@@ -8860,7 +8937,7 @@ type Storm struct {
 
 func (x *Storm) Reset() {
 	*x = Storm{}
-	mi := &file_forestall_v1_types_proto_msgTypes[84]
+	mi := &file_forestall_v1_types_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8872,7 +8949,7 @@ func (x *Storm) String() string {
 func (*Storm) ProtoMessage() {}
 
 func (x *Storm) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[84]
+	mi := &file_forestall_v1_types_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8885,7 +8962,7 @@ func (x *Storm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Storm.ProtoReflect.Descriptor instead.
 func (*Storm) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{84}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *Storm) GetEnvironment() string {
@@ -8939,7 +9016,7 @@ type Model struct {
 
 func (x *Model) Reset() {
 	*x = Model{}
-	mi := &file_forestall_v1_types_proto_msgTypes[85]
+	mi := &file_forestall_v1_types_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8951,7 +9028,7 @@ func (x *Model) String() string {
 func (*Model) ProtoMessage() {}
 
 func (x *Model) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[85]
+	mi := &file_forestall_v1_types_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8964,7 +9041,7 @@ func (x *Model) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Model.ProtoReflect.Descriptor instead.
 func (*Model) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{85}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *Model) GetVersion() string {
@@ -9079,7 +9156,7 @@ type Promotion struct {
 
 func (x *Promotion) Reset() {
 	*x = Promotion{}
-	mi := &file_forestall_v1_types_proto_msgTypes[86]
+	mi := &file_forestall_v1_types_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9091,7 +9168,7 @@ func (x *Promotion) String() string {
 func (*Promotion) ProtoMessage() {}
 
 func (x *Promotion) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[86]
+	mi := &file_forestall_v1_types_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9104,7 +9181,7 @@ func (x *Promotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Promotion.ProtoReflect.Descriptor instead.
 func (*Promotion) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{86}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *Promotion) GetKnown() int32 {
@@ -9147,7 +9224,7 @@ type Tally struct {
 
 func (x *Tally) Reset() {
 	*x = Tally{}
-	mi := &file_forestall_v1_types_proto_msgTypes[87]
+	mi := &file_forestall_v1_types_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9159,7 +9236,7 @@ func (x *Tally) String() string {
 func (*Tally) ProtoMessage() {}
 
 func (x *Tally) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[87]
+	mi := &file_forestall_v1_types_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9172,7 +9249,7 @@ func (x *Tally) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tally.ProtoReflect.Descriptor instead.
 func (*Tally) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{87}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *Tally) GetAlarms() int32 {
@@ -9258,7 +9335,7 @@ type Alarm struct {
 
 func (x *Alarm) Reset() {
 	*x = Alarm{}
-	mi := &file_forestall_v1_types_proto_msgTypes[88]
+	mi := &file_forestall_v1_types_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9270,7 +9347,7 @@ func (x *Alarm) String() string {
 func (*Alarm) ProtoMessage() {}
 
 func (x *Alarm) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[88]
+	mi := &file_forestall_v1_types_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9283,7 +9360,7 @@ func (x *Alarm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alarm.ProtoReflect.Descriptor instead.
 func (*Alarm) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{88}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Alarm) GetId() string {
@@ -9374,7 +9451,7 @@ type Alert struct {
 
 func (x *Alert) Reset() {
 	*x = Alert{}
-	mi := &file_forestall_v1_types_proto_msgTypes[89]
+	mi := &file_forestall_v1_types_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9386,7 +9463,7 @@ func (x *Alert) String() string {
 func (*Alert) ProtoMessage() {}
 
 func (x *Alert) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[89]
+	mi := &file_forestall_v1_types_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9399,7 +9476,7 @@ func (x *Alert) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alert.ProtoReflect.Descriptor instead.
 func (*Alert) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{89}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *Alert) GetName() string {
@@ -9478,7 +9555,7 @@ type Route struct {
 
 func (x *Route) Reset() {
 	*x = Route{}
-	mi := &file_forestall_v1_types_proto_msgTypes[90]
+	mi := &file_forestall_v1_types_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9490,7 +9567,7 @@ func (x *Route) String() string {
 func (*Route) ProtoMessage() {}
 
 func (x *Route) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[90]
+	mi := &file_forestall_v1_types_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9503,7 +9580,7 @@ func (x *Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Route.ProtoReflect.Descriptor instead.
 func (*Route) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{90}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *Route) GetGroup() string {
@@ -9555,7 +9632,7 @@ type Endpoint struct {
 
 func (x *Endpoint) Reset() {
 	*x = Endpoint{}
-	mi := &file_forestall_v1_types_proto_msgTypes[91]
+	mi := &file_forestall_v1_types_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9567,7 +9644,7 @@ func (x *Endpoint) String() string {
 func (*Endpoint) ProtoMessage() {}
 
 func (x *Endpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[91]
+	mi := &file_forestall_v1_types_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9580,7 +9657,7 @@ func (x *Endpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Endpoint.ProtoReflect.Descriptor instead.
 func (*Endpoint) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{91}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *Endpoint) GetResource() string {
@@ -9634,6 +9711,8 @@ type RouterStatus struct {
 	Error         string                 `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`         // why the router cannot serve the route; empty on success
 	Unchecked     []string               `protobuf:"bytes,6,rep,name=unchecked,proto3" json:"unchecked,omitempty"` // integrations that apply the route without checking epochs
 	Asked         uint64                 `protobuf:"varint,7,opt,name=asked,proto3" json:"asked,omitempty"`        // client connections (requests for protocol http) handled by this router
+	Refused       uint64                 `protobuf:"varint,8,opt,name=refused,proto3" json:"refused,omitempty"`    // those of asked that reached no endpoint
+	Limited       uint64                 `protobuf:"varint,9,opt,name=limited,proto3" json:"limited,omitempty"`    // those of refused that exceeded the group's share of the router
 	Reads         []*ReadStatus          `protobuf:"bytes,360,rep,name=reads,proto3" json:"reads,omitempty"`
 	ReadError     string                 `protobuf:"bytes,361,opt,name=read_error,json=readError,proto3" json:"read_error,omitempty"` // why the read-only address or the role checks are not served
 	unknownFields protoimpl.UnknownFields
@@ -9642,7 +9721,7 @@ type RouterStatus struct {
 
 func (x *RouterStatus) Reset() {
 	*x = RouterStatus{}
-	mi := &file_forestall_v1_types_proto_msgTypes[92]
+	mi := &file_forestall_v1_types_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9654,7 +9733,7 @@ func (x *RouterStatus) String() string {
 func (*RouterStatus) ProtoMessage() {}
 
 func (x *RouterStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[92]
+	mi := &file_forestall_v1_types_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9667,7 +9746,7 @@ func (x *RouterStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterStatus.ProtoReflect.Descriptor instead.
 func (*RouterStatus) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{92}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *RouterStatus) GetGroup() string {
@@ -9719,6 +9798,20 @@ func (x *RouterStatus) GetAsked() uint64 {
 	return 0
 }
 
+func (x *RouterStatus) GetRefused() uint64 {
+	if x != nil {
+		return x.Refused
+	}
+	return 0
+}
+
+func (x *RouterStatus) GetLimited() uint64 {
+	if x != nil {
+		return x.Limited
+	}
+	return 0
+}
+
 func (x *RouterStatus) GetReads() []*ReadStatus {
 	if x != nil {
 		return x.Reads
@@ -9746,7 +9839,7 @@ type ReadStatus struct {
 
 func (x *ReadStatus) Reset() {
 	*x = ReadStatus{}
-	mi := &file_forestall_v1_types_proto_msgTypes[93]
+	mi := &file_forestall_v1_types_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9758,7 +9851,7 @@ func (x *ReadStatus) String() string {
 func (*ReadStatus) ProtoMessage() {}
 
 func (x *ReadStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[93]
+	mi := &file_forestall_v1_types_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9771,7 +9864,7 @@ func (x *ReadStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadStatus.ProtoReflect.Descriptor instead.
 func (*ReadStatus) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{93}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *ReadStatus) GetResource() string {
@@ -9814,7 +9907,7 @@ type RouteFault struct {
 
 func (x *RouteFault) Reset() {
 	*x = RouteFault{}
-	mi := &file_forestall_v1_types_proto_msgTypes[94]
+	mi := &file_forestall_v1_types_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9826,7 +9919,7 @@ func (x *RouteFault) String() string {
 func (*RouteFault) ProtoMessage() {}
 
 func (x *RouteFault) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[94]
+	mi := &file_forestall_v1_types_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9839,7 +9932,7 @@ func (x *RouteFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteFault.ProtoReflect.Descriptor instead.
 func (*RouteFault) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{94}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *RouteFault) GetGroup() string {
@@ -9871,7 +9964,7 @@ type EndpointStatus struct {
 	Failed        uint64                 `protobuf:"varint,4,opt,name=failed,proto3" json:"failed,omitempty"`
 	Bytes         uint64                 `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	Held          int32                  `protobuf:"varint,6,opt,name=held,proto3" json:"held,omitempty"`      // sessions paused between transactions; not included in open
-	Errors        uint64                 `protobuf:"varint,70,opt,name=errors,proto3" json:"errors,omitempty"` // connections whose first response was an HTTP 5xx; not included in failed
+	Errors        uint64                 `protobuf:"varint,70,opt,name=errors,proto3" json:"errors,omitempty"` // HTTP 5xx responses and gRPC server errors; not included in failed
 	Lost          float64                `protobuf:"fixed64,40,opt,name=lost,proto3" json:"lost,omitempty"`    // percentage by which adaptive load balancing reduced the weight
 	Why           string                 `protobuf:"bytes,41,opt,name=why,proto3" json:"why,omitempty"`
 	Copies        *Copies                `protobuf:"bytes,8,opt,name=copies,proto3" json:"copies,omitempty"`                               // mirrored requests, which the other counters exclude
@@ -9879,13 +9972,19 @@ type EndpointStatus struct {
 	Served        uint64                 `protobuf:"varint,71,opt,name=served,proto3" json:"served,omitempty"`                             // HTTP responses and gRPC calls without a server error
 	Latency       []uint64               `protobuf:"varint,73,rep,packed,name=latency,proto3" json:"latency,omitempty"`                    // responses that began within 1 ms, 1 to 2 ms, 2 to 4 ms and so on
 	LongestWait   *durationpb.Duration   `protobuf:"bytes,72,opt,name=longest_wait,json=longestWait,proto3" json:"longest_wait,omitempty"` // age of the oldest open request whose response has not begun
+	Unanswered    uint64                 `protobuf:"varint,74,opt,name=unanswered,proto3" json:"unanswered,omitempty"`                     // those of failed that ran out of time, or whose client gave up when the response was overdue
+	Abandoned     uint64                 `protobuf:"varint,75,opt,name=abandoned,proto3" json:"abandoned,omitempty"`                       // other requests that a client gave up
+	Rejected      uint64                 `protobuf:"varint,76,opt,name=rejected,proto3" json:"rejected,omitempty"`                         // those of served with a 4xx status or its gRPC equivalent
+	Durations     []uint64               `protobuf:"varint,77,rep,packed,name=durations,proto3" json:"durations,omitempty"`                // ended requests by the total time that they waited for the endpoint, as in latency
+	Advancing     int32                  `protobuf:"varint,78,opt,name=advancing,proto3" json:"advancing,omitempty"`                       // those of open that have just received data
+	Stalled       int32                  `protobuf:"varint,79,opt,name=stalled,proto3" json:"stalled,omitempty"`                           // those of open whose data is overdue
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *EndpointStatus) Reset() {
 	*x = EndpointStatus{}
-	mi := &file_forestall_v1_types_proto_msgTypes[95]
+	mi := &file_forestall_v1_types_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9897,7 +9996,7 @@ func (x *EndpointStatus) String() string {
 func (*EndpointStatus) ProtoMessage() {}
 
 func (x *EndpointStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[95]
+	mi := &file_forestall_v1_types_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9910,7 +10009,7 @@ func (x *EndpointStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointStatus.ProtoReflect.Descriptor instead.
 func (*EndpointStatus) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{95}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *EndpointStatus) GetResource() string {
@@ -10011,6 +10110,48 @@ func (x *EndpointStatus) GetLongestWait() *durationpb.Duration {
 	return nil
 }
 
+func (x *EndpointStatus) GetUnanswered() uint64 {
+	if x != nil {
+		return x.Unanswered
+	}
+	return 0
+}
+
+func (x *EndpointStatus) GetAbandoned() uint64 {
+	if x != nil {
+		return x.Abandoned
+	}
+	return 0
+}
+
+func (x *EndpointStatus) GetRejected() uint64 {
+	if x != nil {
+		return x.Rejected
+	}
+	return 0
+}
+
+func (x *EndpointStatus) GetDurations() []uint64 {
+	if x != nil {
+		return x.Durations
+	}
+	return nil
+}
+
+func (x *EndpointStatus) GetAdvancing() int32 {
+	if x != nil {
+		return x.Advancing
+	}
+	return 0
+}
+
+func (x *EndpointStatus) GetStalled() int32 {
+	if x != nil {
+		return x.Stalled
+	}
+	return 0
+}
+
 // Copies compares mirrored requests with their originals.
 type Copies struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -10025,7 +10166,7 @@ type Copies struct {
 
 func (x *Copies) Reset() {
 	*x = Copies{}
-	mi := &file_forestall_v1_types_proto_msgTypes[96]
+	mi := &file_forestall_v1_types_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10037,7 +10178,7 @@ func (x *Copies) String() string {
 func (*Copies) ProtoMessage() {}
 
 func (x *Copies) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[96]
+	mi := &file_forestall_v1_types_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10050,7 +10191,7 @@ func (x *Copies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Copies.ProtoReflect.Descriptor instead.
 func (*Copies) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{96}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *Copies) GetTotal() uint64 {
@@ -10101,7 +10242,7 @@ type NeedlessMoves struct {
 
 func (x *NeedlessMoves) Reset() {
 	*x = NeedlessMoves{}
-	mi := &file_forestall_v1_types_proto_msgTypes[97]
+	mi := &file_forestall_v1_types_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10113,7 +10254,7 @@ func (x *NeedlessMoves) String() string {
 func (*NeedlessMoves) ProtoMessage() {}
 
 func (x *NeedlessMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[97]
+	mi := &file_forestall_v1_types_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10126,7 +10267,7 @@ func (x *NeedlessMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NeedlessMoves.ProtoReflect.Descriptor instead.
 func (*NeedlessMoves) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{97}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *NeedlessMoves) GetWatched() *durationpb.Duration {
@@ -10160,7 +10301,7 @@ type ThresholdMoves struct {
 
 func (x *ThresholdMoves) Reset() {
 	*x = ThresholdMoves{}
-	mi := &file_forestall_v1_types_proto_msgTypes[98]
+	mi := &file_forestall_v1_types_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10172,7 +10313,7 @@ func (x *ThresholdMoves) String() string {
 func (*ThresholdMoves) ProtoMessage() {}
 
 func (x *ThresholdMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[98]
+	mi := &file_forestall_v1_types_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10185,7 +10326,7 @@ func (x *ThresholdMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThresholdMoves.ProtoReflect.Descriptor instead.
 func (*ThresholdMoves) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{98}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *ThresholdMoves) GetPercent() int32 {
@@ -10214,7 +10355,7 @@ type NearWork struct {
 
 func (x *NearWork) Reset() {
 	*x = NearWork{}
-	mi := &file_forestall_v1_types_proto_msgTypes[99]
+	mi := &file_forestall_v1_types_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10226,7 +10367,7 @@ func (x *NearWork) String() string {
 func (*NearWork) ProtoMessage() {}
 
 func (x *NearWork) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[99]
+	mi := &file_forestall_v1_types_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10239,7 +10380,7 @@ func (x *NearWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NearWork.ProtoReflect.Descriptor instead.
 func (*NearWork) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{99}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *NearWork) GetEnvironment() string {
@@ -10269,7 +10410,7 @@ type LostWeight struct {
 
 func (x *LostWeight) Reset() {
 	*x = LostWeight{}
-	mi := &file_forestall_v1_types_proto_msgTypes[100]
+	mi := &file_forestall_v1_types_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10281,7 +10422,7 @@ func (x *LostWeight) String() string {
 func (*LostWeight) ProtoMessage() {}
 
 func (x *LostWeight) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[100]
+	mi := &file_forestall_v1_types_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10294,7 +10435,7 @@ func (x *LostWeight) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostWeight.ProtoReflect.Descriptor instead.
 func (*LostWeight) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{100}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *LostWeight) GetNode() string {
@@ -10345,7 +10486,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_forestall_v1_types_proto_msgTypes[101]
+	mi := &file_forestall_v1_types_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10357,7 +10498,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[101]
+	mi := &file_forestall_v1_types_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10370,7 +10511,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{101}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *Event) GetIndex() uint64 {
@@ -10476,7 +10617,7 @@ type Server struct {
 
 func (x *Server) Reset() {
 	*x = Server{}
-	mi := &file_forestall_v1_types_proto_msgTypes[102]
+	mi := &file_forestall_v1_types_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10488,7 +10629,7 @@ func (x *Server) String() string {
 func (*Server) ProtoMessage() {}
 
 func (x *Server) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[102]
+	mi := &file_forestall_v1_types_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10501,7 +10642,7 @@ func (x *Server) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Server.ProtoReflect.Descriptor instead.
 func (*Server) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{102}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *Server) GetId() string {
@@ -10593,7 +10734,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_forestall_v1_types_proto_msgTypes[103]
+	mi := &file_forestall_v1_types_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10605,7 +10746,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[103]
+	mi := &file_forestall_v1_types_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10618,7 +10759,7 @@ func (x *JoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinToken.ProtoReflect.Descriptor instead.
 func (*JoinToken) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{103}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *JoinToken) GetId() string {
@@ -10711,7 +10852,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_forestall_v1_types_proto_msgTypes[104]
+	mi := &file_forestall_v1_types_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10723,7 +10864,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[104]
+	mi := &file_forestall_v1_types_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10736,7 +10877,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{104}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *Grant) GetName() string {
@@ -10785,7 +10926,7 @@ type Protection struct {
 
 func (x *Protection) Reset() {
 	*x = Protection{}
-	mi := &file_forestall_v1_types_proto_msgTypes[105]
+	mi := &file_forestall_v1_types_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10797,7 +10938,7 @@ func (x *Protection) String() string {
 func (*Protection) ProtoMessage() {}
 
 func (x *Protection) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[105]
+	mi := &file_forestall_v1_types_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10810,7 +10951,7 @@ func (x *Protection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Protection.ProtoReflect.Descriptor instead.
 func (*Protection) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{105}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *Protection) GetState() string {
@@ -10883,7 +11024,7 @@ type ProtectionLevel struct {
 
 func (x *ProtectionLevel) Reset() {
 	*x = ProtectionLevel{}
-	mi := &file_forestall_v1_types_proto_msgTypes[106]
+	mi := &file_forestall_v1_types_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10895,7 +11036,7 @@ func (x *ProtectionLevel) String() string {
 func (*ProtectionLevel) ProtoMessage() {}
 
 func (x *ProtectionLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[106]
+	mi := &file_forestall_v1_types_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10908,7 +11049,7 @@ func (x *ProtectionLevel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProtectionLevel.ProtoReflect.Descriptor instead.
 func (*ProtectionLevel) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{106}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *ProtectionLevel) GetState() string {
@@ -10962,7 +11103,7 @@ type Replication struct {
 
 func (x *Replication) Reset() {
 	*x = Replication{}
-	mi := &file_forestall_v1_types_proto_msgTypes[107]
+	mi := &file_forestall_v1_types_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10974,7 +11115,7 @@ func (x *Replication) String() string {
 func (*Replication) ProtoMessage() {}
 
 func (x *Replication) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[107]
+	mi := &file_forestall_v1_types_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10987,7 +11128,7 @@ func (x *Replication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replication.ProtoReflect.Descriptor instead.
 func (*Replication) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{107}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *Replication) GetRole() string {
@@ -11057,7 +11198,7 @@ type BackupState struct {
 
 func (x *BackupState) Reset() {
 	*x = BackupState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[108]
+	mi := &file_forestall_v1_types_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11069,7 +11210,7 @@ func (x *BackupState) String() string {
 func (*BackupState) ProtoMessage() {}
 
 func (x *BackupState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[108]
+	mi := &file_forestall_v1_types_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11082,7 +11223,7 @@ func (x *BackupState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupState.ProtoReflect.Descriptor instead.
 func (*BackupState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{108}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *BackupState) GetLastBackup() *timestamppb.Timestamp {
@@ -11160,7 +11301,7 @@ type ConfigState struct {
 
 func (x *ConfigState) Reset() {
 	*x = ConfigState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[109]
+	mi := &file_forestall_v1_types_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11172,7 +11313,7 @@ func (x *ConfigState) String() string {
 func (*ConfigState) ProtoMessage() {}
 
 func (x *ConfigState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[109]
+	mi := &file_forestall_v1_types_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11185,7 +11326,7 @@ func (x *ConfigState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigState.ProtoReflect.Descriptor instead.
 func (*ConfigState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{109}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *ConfigState) GetSpec() string {
@@ -11221,7 +11362,7 @@ type PendingChange struct {
 
 func (x *PendingChange) Reset() {
 	*x = PendingChange{}
-	mi := &file_forestall_v1_types_proto_msgTypes[110]
+	mi := &file_forestall_v1_types_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11233,7 +11374,7 @@ func (x *PendingChange) String() string {
 func (*PendingChange) ProtoMessage() {}
 
 func (x *PendingChange) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[110]
+	mi := &file_forestall_v1_types_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11246,7 +11387,7 @@ func (x *PendingChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PendingChange.ProtoReflect.Descriptor instead.
 func (*PendingChange) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{110}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *PendingChange) GetField() string {
@@ -11286,7 +11427,7 @@ type SpecChange struct {
 
 func (x *SpecChange) Reset() {
 	*x = SpecChange{}
-	mi := &file_forestall_v1_types_proto_msgTypes[111]
+	mi := &file_forestall_v1_types_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11298,7 +11439,7 @@ func (x *SpecChange) String() string {
 func (*SpecChange) ProtoMessage() {}
 
 func (x *SpecChange) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[111]
+	mi := &file_forestall_v1_types_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11311,7 +11452,7 @@ func (x *SpecChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpecChange.ProtoReflect.Descriptor instead.
 func (*SpecChange) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{111}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *SpecChange) GetField() string {
@@ -11352,7 +11493,7 @@ type AccessScope struct {
 
 func (x *AccessScope) Reset() {
 	*x = AccessScope{}
-	mi := &file_forestall_v1_types_proto_msgTypes[112]
+	mi := &file_forestall_v1_types_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11364,7 +11505,7 @@ func (x *AccessScope) String() string {
 func (*AccessScope) ProtoMessage() {}
 
 func (x *AccessScope) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[112]
+	mi := &file_forestall_v1_types_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11377,7 +11518,7 @@ func (x *AccessScope) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessScope.ProtoReflect.Descriptor instead.
 func (*AccessScope) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{112}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *AccessScope) GetRoles() []*RoleBinding {
@@ -11399,7 +11540,7 @@ type RoleBinding struct {
 
 func (x *RoleBinding) Reset() {
 	*x = RoleBinding{}
-	mi := &file_forestall_v1_types_proto_msgTypes[113]
+	mi := &file_forestall_v1_types_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11411,7 +11552,7 @@ func (x *RoleBinding) String() string {
 func (*RoleBinding) ProtoMessage() {}
 
 func (x *RoleBinding) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[113]
+	mi := &file_forestall_v1_types_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11424,7 +11565,7 @@ func (x *RoleBinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoleBinding.ProtoReflect.Descriptor instead.
 func (*RoleBinding) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{113}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *RoleBinding) GetRole() string {
@@ -11479,7 +11620,7 @@ type LibvirtSpec struct {
 
 func (x *LibvirtSpec) Reset() {
 	*x = LibvirtSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[114]
+	mi := &file_forestall_v1_types_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11491,7 +11632,7 @@ func (x *LibvirtSpec) String() string {
 func (*LibvirtSpec) ProtoMessage() {}
 
 func (x *LibvirtSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[114]
+	mi := &file_forestall_v1_types_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11504,7 +11645,7 @@ func (x *LibvirtSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LibvirtSpec.ProtoReflect.Descriptor instead.
 func (*LibvirtSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{114}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *LibvirtSpec) GetUri() string {
@@ -11673,7 +11814,7 @@ type LibvirtAdopt struct {
 
 func (x *LibvirtAdopt) Reset() {
 	*x = LibvirtAdopt{}
-	mi := &file_forestall_v1_types_proto_msgTypes[115]
+	mi := &file_forestall_v1_types_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11685,7 +11826,7 @@ func (x *LibvirtAdopt) String() string {
 func (*LibvirtAdopt) ProtoMessage() {}
 
 func (x *LibvirtAdopt) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[115]
+	mi := &file_forestall_v1_types_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11698,7 +11839,7 @@ func (x *LibvirtAdopt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LibvirtAdopt.ProtoReflect.Descriptor instead.
 func (*LibvirtAdopt) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{115}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *LibvirtAdopt) GetNode() string {
@@ -11733,7 +11874,7 @@ type VMSize struct {
 
 func (x *VMSize) Reset() {
 	*x = VMSize{}
-	mi := &file_forestall_v1_types_proto_msgTypes[116]
+	mi := &file_forestall_v1_types_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11745,7 +11886,7 @@ func (x *VMSize) String() string {
 func (*VMSize) ProtoMessage() {}
 
 func (x *VMSize) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[116]
+	mi := &file_forestall_v1_types_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11758,7 +11899,7 @@ func (x *VMSize) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VMSize.ProtoReflect.Descriptor instead.
 func (*VMSize) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{116}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *VMSize) GetCpus() int32 {
@@ -11794,7 +11935,7 @@ type MigrationSpec struct {
 
 func (x *MigrationSpec) Reset() {
 	*x = MigrationSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[117]
+	mi := &file_forestall_v1_types_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11806,7 +11947,7 @@ func (x *MigrationSpec) String() string {
 func (*MigrationSpec) ProtoMessage() {}
 
 func (x *MigrationSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[117]
+	mi := &file_forestall_v1_types_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11819,7 +11960,7 @@ func (x *MigrationSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MigrationSpec.ProtoReflect.Descriptor instead.
 func (*MigrationSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{117}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *MigrationSpec) GetUri() string {
@@ -11905,7 +12046,7 @@ type VMInfo struct {
 
 func (x *VMInfo) Reset() {
 	*x = VMInfo{}
-	mi := &file_forestall_v1_types_proto_msgTypes[118]
+	mi := &file_forestall_v1_types_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11917,7 +12058,7 @@ func (x *VMInfo) String() string {
 func (*VMInfo) ProtoMessage() {}
 
 func (x *VMInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[118]
+	mi := &file_forestall_v1_types_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11930,7 +12071,7 @@ func (x *VMInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VMInfo.ProtoReflect.Descriptor instead.
 func (*VMInfo) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{118}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *VMInfo) GetDomain() string {
@@ -11977,7 +12118,7 @@ type VMTask struct {
 
 func (x *VMTask) Reset() {
 	*x = VMTask{}
-	mi := &file_forestall_v1_types_proto_msgTypes[119]
+	mi := &file_forestall_v1_types_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11989,7 +12130,7 @@ func (x *VMTask) String() string {
 func (*VMTask) ProtoMessage() {}
 
 func (x *VMTask) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[119]
+	mi := &file_forestall_v1_types_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12002,7 +12143,7 @@ func (x *VMTask) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VMTask.ProtoReflect.Descriptor instead.
 func (*VMTask) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{119}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *VMTask) GetDefinition() string {
@@ -12067,7 +12208,7 @@ type RemedySpec struct {
 
 func (x *RemedySpec) Reset() {
 	*x = RemedySpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[120]
+	mi := &file_forestall_v1_types_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12079,7 +12220,7 @@ func (x *RemedySpec) String() string {
 func (*RemedySpec) ProtoMessage() {}
 
 func (x *RemedySpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[120]
+	mi := &file_forestall_v1_types_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12092,7 +12233,7 @@ func (x *RemedySpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemedySpec.ProtoReflect.Descriptor instead.
 func (*RemedySpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{120}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *RemedySpec) GetSignal() string {
@@ -12140,7 +12281,7 @@ type RemedyAttempt struct {
 
 func (x *RemedyAttempt) Reset() {
 	*x = RemedyAttempt{}
-	mi := &file_forestall_v1_types_proto_msgTypes[121]
+	mi := &file_forestall_v1_types_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12152,7 +12293,7 @@ func (x *RemedyAttempt) String() string {
 func (*RemedyAttempt) ProtoMessage() {}
 
 func (x *RemedyAttempt) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[121]
+	mi := &file_forestall_v1_types_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12165,7 +12306,7 @@ func (x *RemedyAttempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemedyAttempt.ProtoReflect.Descriptor instead.
 func (*RemedyAttempt) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{121}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *RemedyAttempt) GetSignal() string {
@@ -12236,7 +12377,7 @@ type PgBackRestSpec struct {
 
 func (x *PgBackRestSpec) Reset() {
 	*x = PgBackRestSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[122]
+	mi := &file_forestall_v1_types_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12248,7 +12389,7 @@ func (x *PgBackRestSpec) String() string {
 func (*PgBackRestSpec) ProtoMessage() {}
 
 func (x *PgBackRestSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[122]
+	mi := &file_forestall_v1_types_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12261,7 +12402,7 @@ func (x *PgBackRestSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PgBackRestSpec.ProtoReflect.Descriptor instead.
 func (*PgBackRestSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{122}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *PgBackRestSpec) GetStanza() string {
@@ -12296,7 +12437,7 @@ type RestoreSpec struct {
 
 func (x *RestoreSpec) Reset() {
 	*x = RestoreSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[123]
+	mi := &file_forestall_v1_types_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12308,7 +12449,7 @@ func (x *RestoreSpec) String() string {
 func (*RestoreSpec) ProtoMessage() {}
 
 func (x *RestoreSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[123]
+	mi := &file_forestall_v1_types_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12321,7 +12462,7 @@ func (x *RestoreSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreSpec.ProtoReflect.Descriptor instead.
 func (*RestoreSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{123}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *RestoreSpec) GetFrom() *PgBackRestSpec {
@@ -12352,7 +12493,7 @@ type RestoreTarget struct {
 
 func (x *RestoreTarget) Reset() {
 	*x = RestoreTarget{}
-	mi := &file_forestall_v1_types_proto_msgTypes[124]
+	mi := &file_forestall_v1_types_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12364,7 +12505,7 @@ func (x *RestoreTarget) String() string {
 func (*RestoreTarget) ProtoMessage() {}
 
 func (x *RestoreTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[124]
+	mi := &file_forestall_v1_types_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12377,7 +12518,7 @@ func (x *RestoreTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreTarget.ProtoReflect.Descriptor instead.
 func (*RestoreTarget) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{124}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *RestoreTarget) GetTime() string {
@@ -12428,7 +12569,7 @@ type StandbyPositions struct {
 
 func (x *StandbyPositions) Reset() {
 	*x = StandbyPositions{}
-	mi := &file_forestall_v1_types_proto_msgTypes[125]
+	mi := &file_forestall_v1_types_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12440,7 +12581,7 @@ func (x *StandbyPositions) String() string {
 func (*StandbyPositions) ProtoMessage() {}
 
 func (x *StandbyPositions) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[125]
+	mi := &file_forestall_v1_types_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12453,7 +12594,7 @@ func (x *StandbyPositions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyPositions.ProtoReflect.Descriptor instead.
 func (*StandbyPositions) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{125}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *StandbyPositions) GetRequired() *Position {
@@ -13277,7 +13418,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\amembers\x18\x02 \x03(\tR\amembers\">\n" +
 	"\bPosition\x12\x1a\n" +
 	"\btimeline\x18\x01 \x01(\rR\btimeline\x12\x16\n" +
-	"\x06offset\x18\x02 \x01(\x04R\x06offset\"\xcd\f\n" +
+	"\x06offset\x18\x02 \x01(\x04R\x06offset\"\x81\r\n" +
 	"\tOperation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x14\n" +
@@ -13330,10 +13471,16 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x06target\x18\xe8\x02 \x01(\v2\x1b.forestall.v1.RestoreTargetR\x06target\x12:\n" +
 	"\bprogress\x18\x9a\x03 \x01(\v2\x1d.forestall.v1.RolloutProgressR\bprogress\x12\x13\n" +
 	"\x04move\x18\xa4\x03 \x01(\tR\x04move\x12\x13\n" +
-	"\x04code\x18\xa5\x03 \x01(\tR\x04code\x1a:\n" +
+	"\x04code\x18\xa5\x03 \x01(\tR\x04code\x122\n" +
+	"\x06checks\x18\xb4\x06 \x03(\v2\x19.forestall.v1.CanaryCheckR\x06checks\x1a:\n" +
 	"\fWeightsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x05R\x05value:\x028\x01\"\xa7\x02\n" +
+	"\x05value\x18\x02 \x01(\x05R\x05value:\x028\x01\"m\n" +
+	"\vCanaryCheck\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
+	"\x06result\x18\x02 \x01(\tR\x06result\x12\x16\n" +
+	"\x06canary\x18\x03 \x01(\tR\x06canary\x12\x1a\n" +
+	"\bbaseline\x18\x04 \x01(\tR\bbaseline\"\xa7\x02\n" +
 	"\x0fRolloutProgress\x12)\n" +
 	"\x04from\x18\x01 \x01(\v2\x15.forestall.v1.VersionR\x04from\x12%\n" +
 	"\x02to\x18\x02 \x01(\v2\x15.forestall.v1.VersionR\x02to\x12\x18\n" +
@@ -13498,7 +13645,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x06weight\x18\x03 \x01(\x05R\x06weight\x12\x1a\n" +
 	"\bdraining\x18\x04 \x01(\bR\bdraining\x125\n" +
 	"\bdrain_by\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\adrainBy\x12\x16\n" +
-	"\x06mirror\x18\x06 \x01(\bR\x06mirror\"\xaf\x02\n" +
+	"\x06mirror\x18\x06 \x01(\bR\x06mirror\"\xe3\x02\n" +
 	"\fRouterStatus\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x18\n" +
@@ -13506,7 +13653,9 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\tendpoints\x18\x04 \x03(\v2\x1c.forestall.v1.EndpointStatusR\tendpoints\x12\x14\n" +
 	"\x05error\x18\x05 \x01(\tR\x05error\x12\x1c\n" +
 	"\tunchecked\x18\x06 \x03(\tR\tunchecked\x12\x14\n" +
-	"\x05asked\x18\a \x01(\x04R\x05asked\x12/\n" +
+	"\x05asked\x18\a \x01(\x04R\x05asked\x12\x18\n" +
+	"\arefused\x18\b \x01(\x04R\arefused\x12\x18\n" +
+	"\alimited\x18\t \x01(\x04R\alimited\x12/\n" +
 	"\x05reads\x18\xe8\x02 \x03(\v2\x18.forestall.v1.ReadStatusR\x05reads\x12\x1e\n" +
 	"\n" +
 	"read_error\x18\xe9\x02 \x01(\tR\treadError\"n\n" +
@@ -13520,7 +13669,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"RouteFault\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x14\n" +
-	"\x05error\x18\x03 \x01(\tR\x05error\"\x86\x03\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error\"\xb6\x04\n" +
 	"\x0eEndpointStatus\x12\x1a\n" +
 	"\bresource\x18\x01 \x01(\tR\bresource\x12\x12\n" +
 	"\x04open\x18\x02 \x01(\x05R\x04open\x12\x14\n" +
@@ -13535,7 +13684,15 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x03cut\x18* \x01(\x05R\x03cut\x12\x16\n" +
 	"\x06served\x18G \x01(\x04R\x06served\x12\x18\n" +
 	"\alatency\x18I \x03(\x04R\alatency\x12<\n" +
-	"\flongest_wait\x18H \x01(\v2\x19.google.protobuf.DurationR\vlongestWait\"z\n" +
+	"\flongest_wait\x18H \x01(\v2\x19.google.protobuf.DurationR\vlongestWait\x12\x1e\n" +
+	"\n" +
+	"unanswered\x18J \x01(\x04R\n" +
+	"unanswered\x12\x1c\n" +
+	"\tabandoned\x18K \x01(\x04R\tabandoned\x12\x1a\n" +
+	"\brejected\x18L \x01(\x04R\brejected\x12\x1c\n" +
+	"\tdurations\x18M \x03(\x04R\tdurations\x12\x1c\n" +
+	"\tadvancing\x18N \x01(\x05R\tadvancing\x12\x18\n" +
+	"\astalled\x18O \x01(\x05R\astalled\"z\n" +
 	"\x06Copies\x12\x14\n" +
 	"\x05total\x18\x01 \x01(\x04R\x05total\x12\x16\n" +
 	"\x06failed\x18\x02 \x01(\x04R\x06failed\x12\x18\n" +
@@ -13785,7 +13942,7 @@ func file_forestall_v1_types_proto_rawDescGZIP() []byte {
 	return file_forestall_v1_types_proto_rawDescData
 }
 
-var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 139)
+var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 140)
 var file_forestall_v1_types_proto_goTypes = []any{
 	(*Environment)(nil),           // 0: forestall.v1.Environment
 	(*HostProvider)(nil),          // 1: forestall.v1.HostProvider
@@ -13860,91 +14017,92 @@ var file_forestall_v1_types_proto_goTypes = []any{
 	(*Synchrony)(nil),             // 70: forestall.v1.Synchrony
 	(*Position)(nil),              // 71: forestall.v1.Position
 	(*Operation)(nil),             // 72: forestall.v1.Operation
-	(*RolloutProgress)(nil),       // 73: forestall.v1.RolloutProgress
-	(*Version)(nil),               // 74: forestall.v1.Version
-	(*Revisions)(nil),             // 75: forestall.v1.Revisions
-	(*Revision)(nil),              // 76: forestall.v1.Revision
-	(*ManualFailover)(nil),        // 77: forestall.v1.ManualFailover
-	(*RolloutSpec)(nil),           // 78: forestall.v1.RolloutSpec
-	(*StepRecord)(nil),            // 79: forestall.v1.StepRecord
-	(*Outcome)(nil),               // 80: forestall.v1.Outcome
-	(*Decision)(nil),              // 81: forestall.v1.Decision
-	(*Guard)(nil),                 // 82: forestall.v1.Guard
-	(*Hold)(nil),                  // 83: forestall.v1.Hold
-	(*Storm)(nil),                 // 84: forestall.v1.Storm
-	(*Model)(nil),                 // 85: forestall.v1.Model
-	(*Promotion)(nil),             // 86: forestall.v1.Promotion
-	(*Tally)(nil),                 // 87: forestall.v1.Tally
-	(*Alarm)(nil),                 // 88: forestall.v1.Alarm
-	(*Alert)(nil),                 // 89: forestall.v1.Alert
-	(*Route)(nil),                 // 90: forestall.v1.Route
-	(*Endpoint)(nil),              // 91: forestall.v1.Endpoint
-	(*RouterStatus)(nil),          // 92: forestall.v1.RouterStatus
-	(*ReadStatus)(nil),            // 93: forestall.v1.ReadStatus
-	(*RouteFault)(nil),            // 94: forestall.v1.RouteFault
-	(*EndpointStatus)(nil),        // 95: forestall.v1.EndpointStatus
-	(*Copies)(nil),                // 96: forestall.v1.Copies
-	(*NeedlessMoves)(nil),         // 97: forestall.v1.NeedlessMoves
-	(*ThresholdMoves)(nil),        // 98: forestall.v1.ThresholdMoves
-	(*NearWork)(nil),              // 99: forestall.v1.NearWork
-	(*LostWeight)(nil),            // 100: forestall.v1.LostWeight
-	(*Event)(nil),                 // 101: forestall.v1.Event
-	(*Server)(nil),                // 102: forestall.v1.Server
-	(*JoinToken)(nil),             // 103: forestall.v1.JoinToken
-	(*Grant)(nil),                 // 104: forestall.v1.Grant
-	(*Protection)(nil),            // 105: forestall.v1.Protection
-	(*ProtectionLevel)(nil),       // 106: forestall.v1.ProtectionLevel
-	(*Replication)(nil),           // 107: forestall.v1.Replication
-	(*BackupState)(nil),           // 108: forestall.v1.BackupState
-	(*ConfigState)(nil),           // 109: forestall.v1.ConfigState
-	(*PendingChange)(nil),         // 110: forestall.v1.PendingChange
-	(*SpecChange)(nil),            // 111: forestall.v1.SpecChange
-	(*AccessScope)(nil),           // 112: forestall.v1.AccessScope
-	(*RoleBinding)(nil),           // 113: forestall.v1.RoleBinding
-	(*LibvirtSpec)(nil),           // 114: forestall.v1.LibvirtSpec
-	(*LibvirtAdopt)(nil),          // 115: forestall.v1.LibvirtAdopt
-	(*VMSize)(nil),                // 116: forestall.v1.VMSize
-	(*MigrationSpec)(nil),         // 117: forestall.v1.MigrationSpec
-	(*VMInfo)(nil),                // 118: forestall.v1.VMInfo
-	(*VMTask)(nil),                // 119: forestall.v1.VMTask
-	(*RemedySpec)(nil),            // 120: forestall.v1.RemedySpec
-	(*RemedyAttempt)(nil),         // 121: forestall.v1.RemedyAttempt
-	(*PgBackRestSpec)(nil),        // 122: forestall.v1.PgBackRestSpec
-	(*RestoreSpec)(nil),           // 123: forestall.v1.RestoreSpec
-	(*RestoreTarget)(nil),         // 124: forestall.v1.RestoreTarget
-	(*StandbyPositions)(nil),      // 125: forestall.v1.StandbyPositions
-	nil,                           // 126: forestall.v1.Node.LabelsEntry
-	nil,                           // 127: forestall.v1.MonitoringSignal.AttributesEntry
-	nil,                           // 128: forestall.v1.MonitoringAlert.LabelsEntry
-	nil,                           // 129: forestall.v1.ProcessSpec.EnvEntry
-	nil,                           // 130: forestall.v1.PostgresSpec.SettingsEntry
-	nil,                           // 131: forestall.v1.MySQLSpec.SettingsEntry
-	nil,                           // 132: forestall.v1.RedisSpec.SettingsEntry
-	nil,                           // 133: forestall.v1.ProbeSpec.OptionsEntry
-	nil,                           // 134: forestall.v1.HostSelector.LabelsEntry
-	nil,                           // 135: forestall.v1.Policy.AutonomyForEntry
-	nil,                           // 136: forestall.v1.DataState.FlushedEntry
-	nil,                           // 137: forestall.v1.Operation.WeightsEntry
-	nil,                           // 138: forestall.v1.LibvirtSpec.SizesEntry
-	(*durationpb.Duration)(nil),   // 139: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 140: google.protobuf.Timestamp
-	(*structpb.Struct)(nil),       // 141: google.protobuf.Struct
+	(*CanaryCheck)(nil),           // 73: forestall.v1.CanaryCheck
+	(*RolloutProgress)(nil),       // 74: forestall.v1.RolloutProgress
+	(*Version)(nil),               // 75: forestall.v1.Version
+	(*Revisions)(nil),             // 76: forestall.v1.Revisions
+	(*Revision)(nil),              // 77: forestall.v1.Revision
+	(*ManualFailover)(nil),        // 78: forestall.v1.ManualFailover
+	(*RolloutSpec)(nil),           // 79: forestall.v1.RolloutSpec
+	(*StepRecord)(nil),            // 80: forestall.v1.StepRecord
+	(*Outcome)(nil),               // 81: forestall.v1.Outcome
+	(*Decision)(nil),              // 82: forestall.v1.Decision
+	(*Guard)(nil),                 // 83: forestall.v1.Guard
+	(*Hold)(nil),                  // 84: forestall.v1.Hold
+	(*Storm)(nil),                 // 85: forestall.v1.Storm
+	(*Model)(nil),                 // 86: forestall.v1.Model
+	(*Promotion)(nil),             // 87: forestall.v1.Promotion
+	(*Tally)(nil),                 // 88: forestall.v1.Tally
+	(*Alarm)(nil),                 // 89: forestall.v1.Alarm
+	(*Alert)(nil),                 // 90: forestall.v1.Alert
+	(*Route)(nil),                 // 91: forestall.v1.Route
+	(*Endpoint)(nil),              // 92: forestall.v1.Endpoint
+	(*RouterStatus)(nil),          // 93: forestall.v1.RouterStatus
+	(*ReadStatus)(nil),            // 94: forestall.v1.ReadStatus
+	(*RouteFault)(nil),            // 95: forestall.v1.RouteFault
+	(*EndpointStatus)(nil),        // 96: forestall.v1.EndpointStatus
+	(*Copies)(nil),                // 97: forestall.v1.Copies
+	(*NeedlessMoves)(nil),         // 98: forestall.v1.NeedlessMoves
+	(*ThresholdMoves)(nil),        // 99: forestall.v1.ThresholdMoves
+	(*NearWork)(nil),              // 100: forestall.v1.NearWork
+	(*LostWeight)(nil),            // 101: forestall.v1.LostWeight
+	(*Event)(nil),                 // 102: forestall.v1.Event
+	(*Server)(nil),                // 103: forestall.v1.Server
+	(*JoinToken)(nil),             // 104: forestall.v1.JoinToken
+	(*Grant)(nil),                 // 105: forestall.v1.Grant
+	(*Protection)(nil),            // 106: forestall.v1.Protection
+	(*ProtectionLevel)(nil),       // 107: forestall.v1.ProtectionLevel
+	(*Replication)(nil),           // 108: forestall.v1.Replication
+	(*BackupState)(nil),           // 109: forestall.v1.BackupState
+	(*ConfigState)(nil),           // 110: forestall.v1.ConfigState
+	(*PendingChange)(nil),         // 111: forestall.v1.PendingChange
+	(*SpecChange)(nil),            // 112: forestall.v1.SpecChange
+	(*AccessScope)(nil),           // 113: forestall.v1.AccessScope
+	(*RoleBinding)(nil),           // 114: forestall.v1.RoleBinding
+	(*LibvirtSpec)(nil),           // 115: forestall.v1.LibvirtSpec
+	(*LibvirtAdopt)(nil),          // 116: forestall.v1.LibvirtAdopt
+	(*VMSize)(nil),                // 117: forestall.v1.VMSize
+	(*MigrationSpec)(nil),         // 118: forestall.v1.MigrationSpec
+	(*VMInfo)(nil),                // 119: forestall.v1.VMInfo
+	(*VMTask)(nil),                // 120: forestall.v1.VMTask
+	(*RemedySpec)(nil),            // 121: forestall.v1.RemedySpec
+	(*RemedyAttempt)(nil),         // 122: forestall.v1.RemedyAttempt
+	(*PgBackRestSpec)(nil),        // 123: forestall.v1.PgBackRestSpec
+	(*RestoreSpec)(nil),           // 124: forestall.v1.RestoreSpec
+	(*RestoreTarget)(nil),         // 125: forestall.v1.RestoreTarget
+	(*StandbyPositions)(nil),      // 126: forestall.v1.StandbyPositions
+	nil,                           // 127: forestall.v1.Node.LabelsEntry
+	nil,                           // 128: forestall.v1.MonitoringSignal.AttributesEntry
+	nil,                           // 129: forestall.v1.MonitoringAlert.LabelsEntry
+	nil,                           // 130: forestall.v1.ProcessSpec.EnvEntry
+	nil,                           // 131: forestall.v1.PostgresSpec.SettingsEntry
+	nil,                           // 132: forestall.v1.MySQLSpec.SettingsEntry
+	nil,                           // 133: forestall.v1.RedisSpec.SettingsEntry
+	nil,                           // 134: forestall.v1.ProbeSpec.OptionsEntry
+	nil,                           // 135: forestall.v1.HostSelector.LabelsEntry
+	nil,                           // 136: forestall.v1.Policy.AutonomyForEntry
+	nil,                           // 137: forestall.v1.DataState.FlushedEntry
+	nil,                           // 138: forestall.v1.Operation.WeightsEntry
+	nil,                           // 139: forestall.v1.LibvirtSpec.SizesEntry
+	(*durationpb.Duration)(nil),   // 140: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 141: google.protobuf.Timestamp
+	(*structpb.Struct)(nil),       // 142: google.protobuf.Struct
 }
 var file_forestall_v1_types_proto_depIdxs = []int32{
 	1,   // 0: forestall.v1.Environment.provider:type_name -> forestall.v1.HostProvider
 	2,   // 1: forestall.v1.HostProvider.sizes:type_name -> forestall.v1.HostSize
-	139, // 2: forestall.v1.HostProvider.join_timeout:type_name -> google.protobuf.Duration
-	139, // 3: forestall.v1.HostProvider.idle_timeout:type_name -> google.protobuf.Duration
+	140, // 2: forestall.v1.HostProvider.join_timeout:type_name -> google.protobuf.Duration
+	140, // 3: forestall.v1.HostProvider.idle_timeout:type_name -> google.protobuf.Duration
 	3,   // 4: forestall.v1.HostProvider.libvirt:type_name -> forestall.v1.LibvirtProvider
 	4,   // 5: forestall.v1.HostProvider.ec2:type_name -> forestall.v1.EC2Provider
-	140, // 6: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
-	140, // 7: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
-	94,  // 8: forestall.v1.Node.route_faults:type_name -> forestall.v1.RouteFault
+	141, // 6: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
+	141, // 7: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
+	95,  // 8: forestall.v1.Node.route_faults:type_name -> forestall.v1.RouteFault
 	58,  // 9: forestall.v1.Node.risk:type_name -> forestall.v1.NodeRisk
-	126, // 10: forestall.v1.Node.labels:type_name -> forestall.v1.Node.LabelsEntry
+	127, // 10: forestall.v1.Node.labels:type_name -> forestall.v1.Node.LabelsEntry
 	6,   // 11: forestall.v1.Node.usage:type_name -> forestall.v1.NodeUsage
 	61,  // 12: forestall.v1.Node.kept_files:type_name -> forestall.v1.KeptFiles
-	139, // 13: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
+	140, // 13: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
 	12,  // 14: forestall.v1.GroupSpec.process:type_name -> forestall.v1.ProcessSpec
 	27,  // 15: forestall.v1.GroupSpec.metrics:type_name -> forestall.v1.MetricsSpec
 	8,   // 16: forestall.v1.GroupSpec.monitoring:type_name -> forestall.v1.MonitoringSpec
@@ -13957,252 +14115,253 @@ var file_forestall_v1_types_proto_depIdxs = []int32{
 	15,  // 23: forestall.v1.GroupSpec.mysql:type_name -> forestall.v1.MySQLSpec
 	19,  // 24: forestall.v1.GroupSpec.external:type_name -> forestall.v1.ExternalSpec
 	22,  // 25: forestall.v1.GroupSpec.systemd:type_name -> forestall.v1.SystemdSpec
-	114, // 26: forestall.v1.GroupSpec.libvirt:type_name -> forestall.v1.LibvirtSpec
-	120, // 27: forestall.v1.GroupSpec.remedies:type_name -> forestall.v1.RemedySpec
+	115, // 26: forestall.v1.GroupSpec.libvirt:type_name -> forestall.v1.LibvirtSpec
+	121, // 27: forestall.v1.GroupSpec.remedies:type_name -> forestall.v1.RemedySpec
 	34,  // 28: forestall.v1.GroupSpec.hosts:type_name -> forestall.v1.HostSelector
 	32,  // 29: forestall.v1.GroupSpec.role_checks:type_name -> forestall.v1.RoleChecksSpec
-	139, // 30: forestall.v1.GroupSpec.start_timeout:type_name -> google.protobuf.Duration
+	140, // 30: forestall.v1.GroupSpec.start_timeout:type_name -> google.protobuf.Duration
 	9,   // 31: forestall.v1.MonitoringSpec.signals:type_name -> forestall.v1.MonitoringSignal
 	10,  // 32: forestall.v1.MonitoringSpec.alerts:type_name -> forestall.v1.MonitoringAlert
-	127, // 33: forestall.v1.MonitoringSignal.attributes:type_name -> forestall.v1.MonitoringSignal.AttributesEntry
-	139, // 34: forestall.v1.MonitoringSignal.interval:type_name -> google.protobuf.Duration
-	139, // 35: forestall.v1.MonitoringSignal.max_age:type_name -> google.protobuf.Duration
-	128, // 36: forestall.v1.MonitoringAlert.labels:type_name -> forestall.v1.MonitoringAlert.LabelsEntry
-	139, // 37: forestall.v1.MonitoringAlert.max_age:type_name -> google.protobuf.Duration
-	129, // 38: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
+	128, // 33: forestall.v1.MonitoringSignal.attributes:type_name -> forestall.v1.MonitoringSignal.AttributesEntry
+	140, // 34: forestall.v1.MonitoringSignal.interval:type_name -> google.protobuf.Duration
+	140, // 35: forestall.v1.MonitoringSignal.max_age:type_name -> google.protobuf.Duration
+	129, // 36: forestall.v1.MonitoringAlert.labels:type_name -> forestall.v1.MonitoringAlert.LabelsEntry
+	140, // 37: forestall.v1.MonitoringAlert.max_age:type_name -> google.protobuf.Duration
+	130, // 38: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
 	25,  // 39: forestall.v1.ProcessSpec.limits:type_name -> forestall.v1.Limits
-	139, // 40: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
+	140, // 40: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
 	26,  // 41: forestall.v1.ProcessSpec.ready:type_name -> forestall.v1.HTTPCheck
 	26,  // 42: forestall.v1.ProcessSpec.drain:type_name -> forestall.v1.HTTPCheck
 	26,  // 43: forestall.v1.ProcessSpec.serve:type_name -> forestall.v1.HTTPCheck
-	130, // 44: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
-	139, // 45: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
-	139, // 46: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
+	131, // 44: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
+	140, // 45: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
+	140, // 46: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
 	14,  // 47: forestall.v1.PostgresSpec.adopt:type_name -> forestall.v1.AdoptSpec
 	14,  // 48: forestall.v1.PostgresSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
-	122, // 49: forestall.v1.PostgresSpec.pgbackrest:type_name -> forestall.v1.PgBackRestSpec
-	123, // 50: forestall.v1.PostgresSpec.restore:type_name -> forestall.v1.RestoreSpec
-	131, // 51: forestall.v1.MySQLSpec.settings:type_name -> forestall.v1.MySQLSpec.SettingsEntry
-	139, // 52: forestall.v1.MySQLSpec.drain_for:type_name -> google.protobuf.Duration
-	139, // 53: forestall.v1.MySQLSpec.stop_grace:type_name -> google.protobuf.Duration
+	123, // 49: forestall.v1.PostgresSpec.pgbackrest:type_name -> forestall.v1.PgBackRestSpec
+	124, // 50: forestall.v1.PostgresSpec.restore:type_name -> forestall.v1.RestoreSpec
+	132, // 51: forestall.v1.MySQLSpec.settings:type_name -> forestall.v1.MySQLSpec.SettingsEntry
+	140, // 52: forestall.v1.MySQLSpec.drain_for:type_name -> google.protobuf.Duration
+	140, // 53: forestall.v1.MySQLSpec.stop_grace:type_name -> google.protobuf.Duration
 	14,  // 54: forestall.v1.MySQLSpec.adopt:type_name -> forestall.v1.AdoptSpec
 	14,  // 55: forestall.v1.MySQLSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
-	132, // 56: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
-	139, // 57: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
+	133, // 56: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
+	140, // 57: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
 	24,  // 58: forestall.v1.RedisSpec.users:type_name -> forestall.v1.RedisUser
 	17,  // 59: forestall.v1.RedisSpec.tls:type_name -> forestall.v1.RedisTLS
 	18,  // 60: forestall.v1.RedisSpec.adopt:type_name -> forestall.v1.RedisAdoptSpec
 	18,  // 61: forestall.v1.RedisSpec.adopt_replicas:type_name -> forestall.v1.RedisAdoptSpec
 	20,  // 62: forestall.v1.ExternalSpec.endpoints:type_name -> forestall.v1.ExternalEndpoint
 	21,  // 63: forestall.v1.ExternalSpec.snmp:type_name -> forestall.v1.SNMPSpec
-	139, // 64: forestall.v1.SNMPSpec.interval:type_name -> google.protobuf.Duration
+	140, // 64: forestall.v1.SNMPSpec.interval:type_name -> google.protobuf.Duration
 	23,  // 65: forestall.v1.SystemdSpec.units:type_name -> forestall.v1.SystemdUnit
-	139, // 66: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
+	140, // 66: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
 	28,  // 67: forestall.v1.MetricsSpec.limits:type_name -> forestall.v1.MetricLimit
 	26,  // 68: forestall.v1.ProbeSpec.http:type_name -> forestall.v1.HTTPCheck
-	139, // 69: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
-	139, // 70: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
-	133, // 71: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
-	139, // 72: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
-	139, // 73: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
-	139, // 74: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
+	140, // 69: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
+	140, // 70: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
+	134, // 71: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
+	140, // 72: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
+	140, // 73: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
+	140, // 74: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
 	31,  // 75: forestall.v1.ListenSpec.read_only:type_name -> forestall.v1.ReadOnlySpec
-	139, // 76: forestall.v1.ReadOnlySpec.max_lag:type_name -> google.protobuf.Duration
+	140, // 76: forestall.v1.ReadOnlySpec.max_lag:type_name -> google.protobuf.Duration
 	36,  // 77: forestall.v1.StandbyRule.when:type_name -> forestall.v1.StandbyWhen
 	37,  // 78: forestall.v1.StandbyRule.minimum:type_name -> forestall.v1.StandbyMinimum
 	34,  // 79: forestall.v1.StandbyRule.hosts:type_name -> forestall.v1.HostSelector
-	139, // 80: forestall.v1.StandbyRule.delay:type_name -> google.protobuf.Duration
-	134, // 81: forestall.v1.HostSelector.labels:type_name -> forestall.v1.HostSelector.LabelsEntry
-	139, // 82: forestall.v1.StandbyOptions.delay:type_name -> google.protobuf.Duration
-	135, // 83: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
-	139, // 84: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
+	140, // 80: forestall.v1.StandbyRule.delay:type_name -> google.protobuf.Duration
+	135, // 81: forestall.v1.HostSelector.labels:type_name -> forestall.v1.HostSelector.LabelsEntry
+	140, // 82: forestall.v1.StandbyOptions.delay:type_name -> google.protobuf.Duration
+	136, // 83: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
+	140, // 84: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
 	39,  // 85: forestall.v1.Policy.suspicion:type_name -> forestall.v1.Suspicion
-	139, // 86: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
-	139, // 87: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
+	140, // 86: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
+	140, // 87: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
 	40,  // 88: forestall.v1.Policy.on_failure:type_name -> forestall.v1.OnFailure
 	41,  // 89: forestall.v1.Policy.canary:type_name -> forestall.v1.Canary
 	42,  // 90: forestall.v1.Policy.ramp:type_name -> forestall.v1.Ramp
-	139, // 91: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
-	139, // 92: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
+	140, // 91: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
+	140, // 92: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
 	43,  // 93: forestall.v1.Policy.failback:type_name -> forestall.v1.FailbackPolicy
-	139, // 94: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
+	140, // 94: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
 	44,  // 95: forestall.v1.Policy.benefit:type_name -> forestall.v1.Benefit
 	45,  // 96: forestall.v1.Policy.windows:type_name -> forestall.v1.Window
 	45,  // 97: forestall.v1.Policy.maintenance:type_name -> forestall.v1.Window
-	139, // 98: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
-	139, // 99: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
-	139, // 100: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
-	139, // 101: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
-	139, // 102: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
+	140, // 98: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
+	140, // 99: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
+	140, // 100: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
+	140, // 101: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
+	140, // 102: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
 	7,   // 103: forestall.v1.Group.spec:type_name -> forestall.v1.GroupSpec
-	140, // 104: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
-	140, // 105: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
-	140, // 106: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
-	90,  // 107: forestall.v1.Group.route:type_name -> forestall.v1.Route
-	140, // 108: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
+	141, // 104: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
+	141, // 105: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
+	141, // 106: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
+	91,  // 107: forestall.v1.Group.route:type_name -> forestall.v1.Route
+	141, // 108: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
 	53,  // 109: forestall.v1.Group.resources:type_name -> forestall.v1.Resource
 	57,  // 110: forestall.v1.Group.scores:type_name -> forestall.v1.FailureScore
-	94,  // 111: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
+	95,  // 111: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
 	51,  // 112: forestall.v1.Group.sync:type_name -> forestall.v1.SyncState
 	52,  // 113: forestall.v1.Group.control_loss:type_name -> forestall.v1.ControlLoss
 	11,  // 114: forestall.v1.Group.unit_move:type_name -> forestall.v1.UnitMove
-	100, // 115: forestall.v1.Group.lost_weights:type_name -> forestall.v1.LostWeight
-	99,  // 116: forestall.v1.Group.near:type_name -> forestall.v1.NearWork
+	101, // 115: forestall.v1.Group.lost_weights:type_name -> forestall.v1.LostWeight
+	100, // 116: forestall.v1.Group.near:type_name -> forestall.v1.NearWork
 	49,  // 117: forestall.v1.Group.recovery:type_name -> forestall.v1.Recovery
-	105, // 118: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
-	121, // 119: forestall.v1.Group.remedies:type_name -> forestall.v1.RemedyAttempt
+	106, // 118: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
+	122, // 119: forestall.v1.Group.remedies:type_name -> forestall.v1.RemedyAttempt
 	48,  // 120: forestall.v1.Group.reads:type_name -> forestall.v1.ReadEndpoint
-	75,  // 121: forestall.v1.Group.revisions:type_name -> forestall.v1.Revisions
+	76,  // 121: forestall.v1.Group.revisions:type_name -> forestall.v1.Revisions
 	47,  // 122: forestall.v1.Group.timing:type_name -> forestall.v1.Timing
-	139, // 123: forestall.v1.Group.tolerance:type_name -> google.protobuf.Duration
-	139, // 124: forestall.v1.Group.lease:type_name -> google.protobuf.Duration
+	140, // 123: forestall.v1.Group.tolerance:type_name -> google.protobuf.Duration
+	140, // 124: forestall.v1.Group.lease:type_name -> google.protobuf.Duration
 	61,  // 125: forestall.v1.Group.kept_files:type_name -> forestall.v1.KeptFiles
-	139, // 126: forestall.v1.Timing.lease:type_name -> google.protobuf.Duration
-	139, // 127: forestall.v1.Timing.outstanding:type_name -> google.protobuf.Duration
-	140, // 128: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
+	140, // 126: forestall.v1.Timing.lease:type_name -> google.protobuf.Duration
+	140, // 127: forestall.v1.Timing.outstanding:type_name -> google.protobuf.Duration
+	141, // 128: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
 	50,  // 129: forestall.v1.Recovery.found:type_name -> forestall.v1.Found
 	53,  // 130: forestall.v1.Found.resource:type_name -> forestall.v1.Resource
 	70,  // 131: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
 	70,  // 132: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
-	140, // 133: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
-	140, // 134: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
-	140, // 135: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
-	140, // 136: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
-	140, // 137: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
-	140, // 138: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
-	107, // 139: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
-	108, // 140: forestall.v1.Resource.backup:type_name -> forestall.v1.BackupState
-	109, // 141: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
-	118, // 142: forestall.v1.Resource.vm:type_name -> forestall.v1.VMInfo
+	141, // 133: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
+	141, // 134: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
+	141, // 135: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
+	141, // 136: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
+	141, // 137: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
+	141, // 138: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
+	108, // 139: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
+	109, // 140: forestall.v1.Resource.backup:type_name -> forestall.v1.BackupState
+	110, // 141: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
+	119, // 142: forestall.v1.Resource.vm:type_name -> forestall.v1.VMInfo
 	35,  // 143: forestall.v1.Resource.standby:type_name -> forestall.v1.StandbyOptions
-	125, // 144: forestall.v1.Resource.positions:type_name -> forestall.v1.StandbyPositions
+	126, // 144: forestall.v1.Resource.positions:type_name -> forestall.v1.StandbyPositions
 	54,  // 145: forestall.v1.Resource.repair:type_name -> forestall.v1.RepairFailure
-	140, // 146: forestall.v1.RepairFailure.at:type_name -> google.protobuf.Timestamp
+	141, // 146: forestall.v1.RepairFailure.at:type_name -> google.protobuf.Timestamp
 	56,  // 147: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
-	140, // 148: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
-	139, // 149: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
-	139, // 150: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
-	139, // 151: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
-	139, // 152: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
-	139, // 153: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
-	139, // 154: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
-	140, // 155: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
+	141, // 148: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
+	140, // 149: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
+	140, // 150: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
+	140, // 151: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
+	140, // 152: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
+	140, // 153: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
+	140, // 154: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
+	141, // 155: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
 	65,  // 156: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
 	56,  // 157: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
-	139, // 158: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
+	140, // 158: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
 	64,  // 159: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
 	65,  // 160: forestall.v1.NodeRisk.why:type_name -> forestall.v1.Contribution
 	58,  // 161: forestall.v1.HostReport.risk:type_name -> forestall.v1.NodeRisk
 	59,  // 162: forestall.v1.HostReport.watched:type_name -> forestall.v1.WatchedSeries
 	63,  // 163: forestall.v1.HostReport.watchdog:type_name -> forestall.v1.WatchdogCheck
-	140, // 164: forestall.v1.KeptFiles.since:type_name -> google.protobuf.Timestamp
+	141, // 164: forestall.v1.KeptFiles.since:type_name -> google.protobuf.Timestamp
 	61,  // 165: forestall.v1.KeptReport.files:type_name -> forestall.v1.KeptFiles
-	140, // 166: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
+	141, // 166: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
 	69,  // 167: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
 	68,  // 168: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
-	109, // 169: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
-	118, // 170: forestall.v1.Observed.vm:type_name -> forestall.v1.VMInfo
-	125, // 171: forestall.v1.Observed.granted:type_name -> forestall.v1.StandbyPositions
-	108, // 172: forestall.v1.Observed.backup:type_name -> forestall.v1.BackupState
+	110, // 169: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
+	119, // 170: forestall.v1.Observed.vm:type_name -> forestall.v1.VMInfo
+	126, // 171: forestall.v1.Observed.granted:type_name -> forestall.v1.StandbyPositions
+	109, // 172: forestall.v1.Observed.backup:type_name -> forestall.v1.BackupState
 	67,  // 173: forestall.v1.Observed.checksums:type_name -> forestall.v1.ChecksumState
-	140, // 174: forestall.v1.ChecksumState.reset_at:type_name -> google.protobuf.Timestamp
-	140, // 175: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
+	141, // 174: forestall.v1.ChecksumState.reset_at:type_name -> google.protobuf.Timestamp
+	141, // 175: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
 	71,  // 176: forestall.v1.DataState.received:type_name -> forestall.v1.Position
 	71,  // 177: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
-	139, // 178: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
+	140, // 178: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
 	70,  // 179: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
-	136, // 180: forestall.v1.DataState.flushed:type_name -> forestall.v1.DataState.FlushedEntry
-	140, // 181: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
-	79,  // 182: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
-	90,  // 183: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
-	140, // 184: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
-	140, // 185: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
-	80,  // 186: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
-	137, // 187: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
+	137, // 180: forestall.v1.DataState.flushed:type_name -> forestall.v1.DataState.FlushedEntry
+	141, // 181: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
+	80,  // 182: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
+	91,  // 183: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
+	141, // 184: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
+	141, // 185: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
+	81,  // 186: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
+	138, // 187: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
 	71,  // 188: forestall.v1.Operation.final:type_name -> forestall.v1.Position
-	77,  // 189: forestall.v1.Operation.manual:type_name -> forestall.v1.ManualFailover
-	78,  // 190: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
-	139, // 191: forestall.v1.Operation.horizon:type_name -> google.protobuf.Duration
-	124, // 192: forestall.v1.Operation.target:type_name -> forestall.v1.RestoreTarget
-	73,  // 193: forestall.v1.Operation.progress:type_name -> forestall.v1.RolloutProgress
-	74,  // 194: forestall.v1.RolloutProgress.from:type_name -> forestall.v1.Version
-	74,  // 195: forestall.v1.RolloutProgress.to:type_name -> forestall.v1.Version
-	76,  // 196: forestall.v1.Revisions.earlier:type_name -> forestall.v1.Revision
-	7,   // 197: forestall.v1.Revision.spec:type_name -> forestall.v1.GroupSpec
-	139, // 198: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
-	139, // 199: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
-	45,  // 200: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
-	140, // 201: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
-	140, // 202: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
-	139, // 203: forestall.v1.StepRecord.paused:type_name -> google.protobuf.Duration
-	139, // 204: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
-	140, // 205: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
-	140, // 206: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
-	82,  // 207: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
-	141, // 208: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
-	80,  // 209: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
-	139, // 210: forestall.v1.Decision.horizon:type_name -> google.protobuf.Duration
-	140, // 211: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
-	140, // 212: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
-	140, // 213: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
-	140, // 214: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
-	140, // 215: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
-	86,  // 216: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
-	87,  // 217: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
-	87,  // 218: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
-	140, // 219: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
-	80,  // 220: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
-	139, // 221: forestall.v1.Alarm.horizon:type_name -> google.protobuf.Duration
-	140, // 222: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
-	140, // 223: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
-	30,  // 224: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
-	91,  // 225: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
-	140, // 226: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
-	95,  // 227: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
-	93,  // 228: forestall.v1.RouterStatus.reads:type_name -> forestall.v1.ReadStatus
-	96,  // 229: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
-	139, // 230: forestall.v1.EndpointStatus.longest_wait:type_name -> google.protobuf.Duration
-	139, // 231: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
-	98,  // 232: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
-	140, // 233: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
-	141, // 234: forestall.v1.Event.object:type_name -> google.protobuf.Struct
-	139, // 235: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
-	140, // 236: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	140, // 237: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	104, // 238: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
-	112, // 239: forestall.v1.JoinToken.scope:type_name -> forestall.v1.AccessScope
-	140, // 240: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
-	140, // 241: forestall.v1.Protection.checked_at:type_name -> google.protobuf.Timestamp
-	106, // 242: forestall.v1.Protection.environment:type_name -> forestall.v1.ProtectionLevel
-	140, // 243: forestall.v1.ProtectionLevel.checked_at:type_name -> google.protobuf.Timestamp
-	139, // 244: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
-	140, // 245: forestall.v1.BackupState.last_backup:type_name -> google.protobuf.Timestamp
-	140, // 246: forestall.v1.BackupState.due:type_name -> google.protobuf.Timestamp
-	140, // 247: forestall.v1.BackupState.last_archived:type_name -> google.protobuf.Timestamp
-	140, // 248: forestall.v1.BackupState.failing_since:type_name -> google.protobuf.Timestamp
-	110, // 249: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
-	113, // 250: forestall.v1.AccessScope.roles:type_name -> forestall.v1.RoleBinding
-	115, // 251: forestall.v1.LibvirtSpec.adopt:type_name -> forestall.v1.LibvirtAdopt
-	138, // 252: forestall.v1.LibvirtSpec.sizes:type_name -> forestall.v1.LibvirtSpec.SizesEntry
-	139, // 253: forestall.v1.LibvirtSpec.stop_grace:type_name -> google.protobuf.Duration
-	117, // 254: forestall.v1.LibvirtSpec.migration:type_name -> forestall.v1.MigrationSpec
-	139, // 255: forestall.v1.LibvirtSpec.reset_after:type_name -> google.protobuf.Duration
-	139, // 256: forestall.v1.MigrationSpec.timeout:type_name -> google.protobuf.Duration
-	139, // 257: forestall.v1.MigrationSpec.max_downtime:type_name -> google.protobuf.Duration
-	139, // 258: forestall.v1.RemedySpec.timeout:type_name -> google.protobuf.Duration
-	140, // 259: forestall.v1.RemedyAttempt.at:type_name -> google.protobuf.Timestamp
-	122, // 260: forestall.v1.RestoreSpec.from:type_name -> forestall.v1.PgBackRestSpec
-	124, // 261: forestall.v1.RestoreSpec.target:type_name -> forestall.v1.RestoreTarget
-	71,  // 262: forestall.v1.StandbyPositions.required:type_name -> forestall.v1.Position
-	71,  // 263: forestall.v1.StandbyPositions.replayed:type_name -> forestall.v1.Position
-	71,  // 264: forestall.v1.StandbyPositions.primary:type_name -> forestall.v1.Position
-	71,  // 265: forestall.v1.DataState.FlushedEntry.value:type_name -> forestall.v1.Position
-	116, // 266: forestall.v1.LibvirtSpec.SizesEntry.value:type_name -> forestall.v1.VMSize
-	267, // [267:267] is the sub-list for method output_type
-	267, // [267:267] is the sub-list for method input_type
-	267, // [267:267] is the sub-list for extension type_name
-	267, // [267:267] is the sub-list for extension extendee
-	0,   // [0:267] is the sub-list for field type_name
+	78,  // 189: forestall.v1.Operation.manual:type_name -> forestall.v1.ManualFailover
+	79,  // 190: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
+	140, // 191: forestall.v1.Operation.horizon:type_name -> google.protobuf.Duration
+	125, // 192: forestall.v1.Operation.target:type_name -> forestall.v1.RestoreTarget
+	74,  // 193: forestall.v1.Operation.progress:type_name -> forestall.v1.RolloutProgress
+	73,  // 194: forestall.v1.Operation.checks:type_name -> forestall.v1.CanaryCheck
+	75,  // 195: forestall.v1.RolloutProgress.from:type_name -> forestall.v1.Version
+	75,  // 196: forestall.v1.RolloutProgress.to:type_name -> forestall.v1.Version
+	77,  // 197: forestall.v1.Revisions.earlier:type_name -> forestall.v1.Revision
+	7,   // 198: forestall.v1.Revision.spec:type_name -> forestall.v1.GroupSpec
+	140, // 199: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
+	140, // 200: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
+	45,  // 201: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
+	141, // 202: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
+	141, // 203: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
+	140, // 204: forestall.v1.StepRecord.paused:type_name -> google.protobuf.Duration
+	140, // 205: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
+	141, // 206: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
+	141, // 207: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
+	83,  // 208: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
+	142, // 209: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
+	81,  // 210: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
+	140, // 211: forestall.v1.Decision.horizon:type_name -> google.protobuf.Duration
+	141, // 212: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
+	141, // 213: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
+	141, // 214: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
+	141, // 215: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
+	141, // 216: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
+	87,  // 217: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
+	88,  // 218: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
+	88,  // 219: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
+	141, // 220: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
+	81,  // 221: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
+	140, // 222: forestall.v1.Alarm.horizon:type_name -> google.protobuf.Duration
+	141, // 223: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
+	141, // 224: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
+	30,  // 225: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
+	92,  // 226: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
+	141, // 227: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
+	96,  // 228: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
+	94,  // 229: forestall.v1.RouterStatus.reads:type_name -> forestall.v1.ReadStatus
+	97,  // 230: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
+	140, // 231: forestall.v1.EndpointStatus.longest_wait:type_name -> google.protobuf.Duration
+	140, // 232: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
+	99,  // 233: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
+	141, // 234: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
+	142, // 235: forestall.v1.Event.object:type_name -> google.protobuf.Struct
+	140, // 236: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
+	141, // 237: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	141, // 238: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	105, // 239: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
+	113, // 240: forestall.v1.JoinToken.scope:type_name -> forestall.v1.AccessScope
+	141, // 241: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
+	141, // 242: forestall.v1.Protection.checked_at:type_name -> google.protobuf.Timestamp
+	107, // 243: forestall.v1.Protection.environment:type_name -> forestall.v1.ProtectionLevel
+	141, // 244: forestall.v1.ProtectionLevel.checked_at:type_name -> google.protobuf.Timestamp
+	140, // 245: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
+	141, // 246: forestall.v1.BackupState.last_backup:type_name -> google.protobuf.Timestamp
+	141, // 247: forestall.v1.BackupState.due:type_name -> google.protobuf.Timestamp
+	141, // 248: forestall.v1.BackupState.last_archived:type_name -> google.protobuf.Timestamp
+	141, // 249: forestall.v1.BackupState.failing_since:type_name -> google.protobuf.Timestamp
+	111, // 250: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
+	114, // 251: forestall.v1.AccessScope.roles:type_name -> forestall.v1.RoleBinding
+	116, // 252: forestall.v1.LibvirtSpec.adopt:type_name -> forestall.v1.LibvirtAdopt
+	139, // 253: forestall.v1.LibvirtSpec.sizes:type_name -> forestall.v1.LibvirtSpec.SizesEntry
+	140, // 254: forestall.v1.LibvirtSpec.stop_grace:type_name -> google.protobuf.Duration
+	118, // 255: forestall.v1.LibvirtSpec.migration:type_name -> forestall.v1.MigrationSpec
+	140, // 256: forestall.v1.LibvirtSpec.reset_after:type_name -> google.protobuf.Duration
+	140, // 257: forestall.v1.MigrationSpec.timeout:type_name -> google.protobuf.Duration
+	140, // 258: forestall.v1.MigrationSpec.max_downtime:type_name -> google.protobuf.Duration
+	140, // 259: forestall.v1.RemedySpec.timeout:type_name -> google.protobuf.Duration
+	141, // 260: forestall.v1.RemedyAttempt.at:type_name -> google.protobuf.Timestamp
+	123, // 261: forestall.v1.RestoreSpec.from:type_name -> forestall.v1.PgBackRestSpec
+	125, // 262: forestall.v1.RestoreSpec.target:type_name -> forestall.v1.RestoreTarget
+	71,  // 263: forestall.v1.StandbyPositions.required:type_name -> forestall.v1.Position
+	71,  // 264: forestall.v1.StandbyPositions.replayed:type_name -> forestall.v1.Position
+	71,  // 265: forestall.v1.StandbyPositions.primary:type_name -> forestall.v1.Position
+	71,  // 266: forestall.v1.DataState.FlushedEntry.value:type_name -> forestall.v1.Position
+	117, // 267: forestall.v1.LibvirtSpec.SizesEntry.value:type_name -> forestall.v1.VMSize
+	268, // [268:268] is the sub-list for method output_type
+	268, // [268:268] is the sub-list for method input_type
+	268, // [268:268] is the sub-list for extension type_name
+	268, // [268:268] is the sub-list for extension extendee
+	0,   // [0:268] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_types_proto_init() }
@@ -14212,14 +14371,14 @@ func file_forestall_v1_types_proto_init() {
 	}
 	file_forestall_v1_types_proto_msgTypes[5].OneofWrappers = []any{}
 	file_forestall_v1_types_proto_msgTypes[6].OneofWrappers = []any{}
-	file_forestall_v1_types_proto_msgTypes[102].OneofWrappers = []any{}
+	file_forestall_v1_types_proto_msgTypes[103].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forestall_v1_types_proto_rawDesc), len(file_forestall_v1_types_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   139,
+			NumMessages:   140,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -153,14 +153,14 @@ func (rt *route) nextCookie(a *affinity) string {
 }
 
 // setCookie adds the affinity cookie to a backend's response if the client needs a new one.
-func (rt *route) setCookie(res *http.Response) error {
-	a := originOf(res.Request.Context()).affinity
+func (r *request) setCookie(res *http.Response) {
+	rt, a := r.rt, r.from.affinity
 	if a == nil || !a.inCookie {
-		return nil
+		return
 	}
-	secure := res.Request.Header.Get("X-Forwarded-Proto") == "https"
-	if !secure && a.key == 0 && isCrossSiteForm(res.Request) {
-		return nil // the browser may have withheld a SameSite=Lax cookie, which must not be replaced
+	secure := r.Header.Get("X-Forwarded-Proto") == "https"
+	if !secure && a.key == 0 && isCrossSiteForm(r.Request) {
+		return // the browser may have withheld a SameSite=Lax cookie, which must not be replaced
 	}
 	if value := rt.nextCookie(a); value != "" {
 		c := http.Cookie{Name: rt.cookieName(), Value: value, Path: "/", HttpOnly: true, Secure: secure, SameSite: http.SameSiteLaxMode}
@@ -170,5 +170,4 @@ func (rt *route) setCookie(res *http.Response) error {
 		res.Header.Add("Set-Cookie", c.String())
 		res.Header.Add("Cache-Control", "private") // a shared cache would give all clients this cookie
 	}
-	return nil
 }

@@ -86,6 +86,7 @@ func (p *Proxy) stage(r forestall.Route) (s stagedRoute, err error) {
 		}
 	}
 	if s.changed {
+		p.resolveAhead(r)
 		p.mu.Lock()
 		p.restrictions[r.Group] = restricted
 		p.mu.Unlock()

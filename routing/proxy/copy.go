@@ -17,6 +17,9 @@ const chunkSize = 16 << 10
 
 var chunkPool = sync.Pool{New: func() any { return new([chunkSize]byte) }}
 
+func getChunk() []byte  { return chunkPool.Get().(*[chunkSize]byte)[:] }
+func putChunk(b []byte) { chunkPool.Put((*[chunkSize]byte)(b[:chunkSize])) }
+
 // errFenced means that a response was withheld because the endpoint's epoch is no longer
 // valid.
 var errFenced = errors.New("the endpoint's epoch is no longer valid")

@@ -13,7 +13,7 @@ import (
 
 // countFailure increments e's counter of failed connections. It is passed to attempt once per
 // client connection, so that retries are not counted.
-func (rt *route) countFailure(e *endpoint) { e.failed.Add(1) }
+func (rt *route) countFailure(e *endpoint) { e.seen.count(broken) }
 
 // attempt dials the endpoints that have a weight, each once and in the balancer's order, and
 // returns the first link that succeeds, or nil. login is the connection of a client that must
@@ -21,7 +21,7 @@ func (rt *route) countFailure(e *endpoint) { e.failed.Add(1) }
 func (rt *route) attempt(ctx context.Context, login net.Conn, failed func(*endpoint)) *link {
 	own := callOf(ctx)
 	tried := []*endpoint{own.exclude}
-	for ctx.Err() == nil && own.ctx.Err() == nil {
+	for ctx.Err() == nil && rt.lifetime.Err() == nil {
 		e, turn := rt.pick(ctx, tried)
 		if e == nil {
 			return nil
@@ -59,8 +59,8 @@ var errLoginQueue = errors.New("timed out in the login queue")
 // up as soon as e stops accepting traffic, so that a client that is dialling a lost host can
 // use the replacement.
 func (rt *route) dial(ctx context.Context, e *endpoint, turn chan struct{}, login net.Conn) (*link, error) {
-	if turn == nil && callOf(ctx).http2 {
-		if l := rt.reuse(ctx, e); l != nil {
+	if turn == nil {
+		if l := rt.reuse(callOf(ctx), e); l != nil {
 			return l, nil
 		}
 	}
@@ -141,6 +141,9 @@ func (rt *route) pick(ctx context.Context, tried []*endpoint) (e *endpoint, turn
 	defer rt.mu.Unlock()
 	if rt.standby != nil && !slices.Contains(tried, rt.standby) {
 		return rt.standby, nil
+	}
+	if e := callOf(ctx).redial; e != nil && e.active.Load() && !slices.Contains(tried, e) {
+		return e, nil
 	}
 	now := time.Now()
 	was := func(i int) bool { return slices.Contains(tried, rt.endpoints[i]) }

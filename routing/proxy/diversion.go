@@ -38,14 +38,3 @@ func (rt *route) divert(d routing.Diversion, now time.Time) {
 		rt.standby.setActive(true)
 	}
 }
-
-// longestWait returns the age of the oldest request to e whose response has not begun. The caller
-// holds route.mu.
-func (e *endpoint) longestWait(now time.Time) (longest time.Duration) {
-	for l := range e.links {
-		if since := l.meter.waitingSince(); !since.IsZero() {
-			longest = max(longest, now.Sub(since))
-		}
-	}
-	return longest
-}

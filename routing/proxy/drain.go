@@ -52,7 +52,7 @@ func (rt *route) closeIdleListener() {
 // hasActiveClients reports whether the route has open connections that may finish by themselves.
 // PostgreSQL sessions do not count, because the router ends them between two transactions.
 func (rt *route) hasActiveClients() bool {
-	return rt.spec().Listen.Protocol != forestall.ProtocolPostgres && len(rt.links()) > 0
+	return rt.spec().Listen.Protocol != forestall.ProtocolPostgres && (rt.finite.Load() > 0 || len(rt.links()) > 0)
 }
 
 // shut ends the route's requests and closes its connections.
@@ -65,7 +65,7 @@ func (rt *route) shut() {
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
 	for _, e := range rt.endpoints {
-		e.pool.retire()
+		e.closeIdle(false)
 	}
 }
 

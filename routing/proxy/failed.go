@@ -51,9 +51,9 @@ func (rt *route) setFailed(failed []forestall.ResourceID, now time.Time) bool {
 // requests may finish. The caller holds rt.mu.
 func (rt *route) abandon(e *endpoint) {
 	e.finishing = e.diverted
-	e.pool.retire()
+	e.closeIdle(e.active.Load())
 	for l := range e.links {
-		if !e.finishing || !l.meter.inRequest(rt.now.Listen.IsHTTP() || l.shared != nil) {
+		if !e.finishing || !l.meter.inRequest(l.http1 != nil || l.http2 != nil) {
 			rt.abandoned = append(rt.abandoned, l)
 		}
 	}

@@ -2,11 +2,13 @@ package proxy
 
 import (
 	"cmp"
+	"errors"
 	"net/http"
 	"strconv"
 	"strings"
 	"time"
 
+	"golang.org/x/net/http2"
 	"google.golang.org/grpc/codes"
 )
 
@@ -18,65 +20,90 @@ func isGRPC(h http.Header) bool {
 	return found && (rest == "" || rest[0] == '+' || rest[0] == ';')
 }
 
-// statusCode returns the status of a call that has ended. A missing status is UNKNOWN.
+// statusCode returns the status of a call that has ended. A missing or invalid status is UNKNOWN.
 func statusCode(res *http.Response) codes.Code {
 	code, err := strconv.ParseUint(cmp.Or(res.Trailer.Get(grpcStatus), res.Header.Get(grpcStatus)), 10, 32)
-	if err != nil {
+	if err != nil || codes.Code(code) > codes.Unauthenticated {
 		return codes.Unknown
 	}
 	return codes.Code(code)
 }
 
-// isServerError reports whether code is a definite failure of the server, like an HTTP status of 500.
-func isServerError(code codes.Code) bool {
+// outcomeOfCall returns the outcome of a gRPC call that the endpoint has ended.
+func (x *exchange) outcomeOfCall() outcome {
+	code, late := statusCode(x.res), x.req.pastDeadline()
+	x.req.grpcStatus = code.String()
+	how := rejected
 	switch code {
-	case codes.Unknown, codes.Unimplemented, codes.Internal, codes.Unavailable, codes.DataLoss:
-		return true
-	default:
-		return false
+	case codes.OK:
+		return served
+	case codes.Unknown, codes.Internal, codes.Unavailable, codes.DataLoss:
+		how = serverError
 	}
-}
-
-// isTimeout reports whether the server ended a call for lack of time. A handler that is interrupted at the
-// deadline often wraps that in another error.
-func isTimeout(code codes.Code, atDeadline bool) bool {
-	return code == codes.DeadlineExceeded || atDeadline && (code == codes.Canceled || isServerError(code))
+	// A handler that is interrupted at the deadline often wraps that in another error.
+	timedOut := code == codes.DeadlineExceeded || late && (code == codes.Canceled || how == serverError)
+	switch {
+	case !timedOut:
+		return how
+	case late && x.received > 0: // the normal end of a stream
+		return served
+	}
+	return unanswered
 }
 
 var timeoutUnits = map[byte]time.Duration{'H': time.Hour, 'M': time.Minute, 'S': time.Second, 'm': time.Millisecond, 'u': time.Microsecond, 'n': time.Nanosecond}
 
-// pastDeadline reports whether a call that took the given time has used up its grpc-timeout. The client's
-// clock started a little earlier.
-func pastDeadline(request http.Header, took time.Duration) bool {
-	value := request.Get("Grpc-Timeout")
+// deadlineOf returns the grpc-timeout of a call, or 0.
+func deadlineOf(request http.Header) time.Duration {
+	value := header(request, "Grpc-Timeout")
 	if value == "" {
-		return false
+		return 0
 	}
-	n, err := strconv.Atoi(value[:len(value)-1])
-	unit, known := timeoutUnits[value[len(value)-1]]
-	return err == nil && known && float64(took) >= 0.8*float64(n)*float64(unit)
+	n, _ := strconv.ParseUint(value[:len(value)-1], 10, 32) // 0 if it is invalid
+	return time.Duration(min(float64(n)*float64(timeoutUnits[value[len(value)-1]]), 1<<62))
 }
 
-// setStatus ends a call. The message must be printable ASCII without a percent sign.
-func setStatus(h http.Header, code codes.Code, message string) {
-	h.Set(grpcStatus, strconv.Itoa(int(code)))
-	h.Set("Grpc-Message", message)
+// pastDeadline reports whether a call has used up its grpc-timeout. The client's clock started a little earlier.
+func (r *request) pastDeadline() bool { return r.deadline > 0 && time.Since(r.began) >= r.deadline/5*4 }
+
+// codeFor returns the status that a client would have got from err without the router. Clients may repeat a
+// call after UNAVAILABLE, so a reset must not become that.
+func (r *request) codeFor(err error) codes.Code {
+	var reset http2.StreamError
+	switch {
+	case r.pastDeadline():
+		return codes.DeadlineExceeded
+	case !errors.As(err, &reset), reset.Code == http2.ErrCodeRefusedStream:
+		return codes.Unavailable
+	case reset.Code == http2.ErrCodeCancel:
+		return codes.Canceled
+	case reset.Code == http2.ErrCodeEnhanceYourCalm:
+		return codes.ResourceExhausted
+	case reset.Code == http2.ErrCodeInadequateSecurity:
+		return codes.PermissionDenied
+	}
+	return codes.Internal
 }
 
-// reject sends the router's own error, to a gRPC client as a status.
-func reject(rw http.ResponseWriter, r *http.Request, status int, message string) {
-	if r.ProtoMajor < 2 || !isGRPC(r.Header) {
-		http.Error(rw, message, status)
-		return
-	}
-	code := codes.Unavailable
+func codeForStatus(status int) codes.Code {
 	switch status {
 	case http.StatusGatewayTimeout:
-		code = codes.DeadlineExceeded
+		return codes.DeadlineExceeded
 	case http.StatusNotFound:
-		code = codes.Unimplemented
+		return codes.Unimplemented
 	}
-	rw.Header().Set("Content-Type", "application/grpc")
-	setStatus(rw.Header(), code, message)
-	rw.WriteHeader(http.StatusOK)
+	return codes.Unavailable
+}
+
+// failedCall returns the trailer that ends a call. The message must be printable ASCII without a percent sign.
+func (r *request) failedCall(code codes.Code, message string) http.Header {
+	r.grpcStatus = code.String()
+	return http.Header{grpcStatus: {strconv.Itoa(int(code))}, "Grpc-Message": {message}}
+}
+
+// rejectCall ends a call whose response has not begun.
+func (r *request) rejectCall(code codes.Code, message string) {
+	h := r.failedCall(code, message)
+	h.Set("Content-Type", "application/grpc")
+	r.respond(http.StatusOK, h, "")
 }

@@ -17,7 +17,7 @@ type batchConn struct {
 
 	mu      sync.Mutex // guards the fields below
 	changed sync.Cond
-	batch   []byte // from buffers; nil if empty
+	batch   []byte // from getChunk; nil if empty
 	sending bool   // send is running
 	closed  bool
 	err     error // ends all writes
@@ -47,7 +47,7 @@ func (c *batchConn) Write(b []byte) (int, error) {
 		return 0, c.err
 	}
 	if c.batch == nil {
-		c.batch = buffers{}.Get()[:0]
+		c.batch = getChunk()[:0]
 	}
 	if c.batch = append(c.batch, b...); !c.sending {
 		c.sending = true
@@ -72,7 +72,7 @@ func (c *batchConn) send() {
 			return
 		}
 		_, err := c.Conn.Write(batch)
-		buffers{}.Put(batch[:chunkSize])
+		putChunk(batch)
 		if err != nil {
 			c.mu.Lock()
 			c.batch, c.err = nil, cmp.Or(c.err, err)

@@ -7,8 +7,6 @@ import (
 	"slices"
 	"sync"
 	"time"
-
-	"github.com/forestall/forestall/internal/net/proxyproto"
 )
 
 const (
@@ -16,6 +14,11 @@ const (
 	idleCheck = time.Minute
 	// streamWindow bounds the data that is buffered for one stream in each direction.
 	streamWindow = 512 << 10
+	// sharedWindow is the flow-control window that every HTTP/2 connection has (RFC 9113, 6.9.2). The
+	// request bodies on a connection fit in it together, so one that the backend does not read blocks no other.
+	sharedWindow = 65535
+	// maxUnused limits the connections to an endpoint that remain after a burst of uploads.
+	maxUnused = 64
 )
 
 // pool holds the HTTP/2 connections to one endpoint. The zero value is empty. No pings are sent, because
@@ -25,72 +28,73 @@ type pool struct {
 	conns map[poolKey][]*sharedConn
 }
 
-// poolKey is what the requests on one connection must have in common.
-type poolKey struct {
-	address, tls, ca, proxyProtocol string
-	client                          proxyproto.Header // only with proxyProtocol
-}
-
 // sharedConn is an HTTP/2 connection to an endpoint. Outside its pool, it ends with its last request.
 type sharedConn struct {
 	*http.ClientConn
 	pool         *pool
 	key          poolKey
 	open         int // requests
+	window       int // reserved by them
 	pooled, used bool
 	idle         *time.Timer // nil until it is pooled
 	unwatch      func() bool // stops waiting for the end of key.client; may be nil
 }
 
-func http2Transport(dial func(ctx context.Context, network, address string) (net.Conn, error)) *http.Transport {
+func newHTTP2Conn(ctx context.Context, c net.Conn, address string) (*http.ClientConn, error) {
 	var protocols http.Protocols
-	protocols.SetUnencryptedHTTP2(true) // dial adds any TLS
-	return &http.Transport{DialContext: dial, Protocols: &protocols, DisableCompression: true, HTTP2: &http.HTTP2Config{MaxReceiveBufferPerStream: streamWindow}}
-}
-
-func (rt *route) poolKey(ctx context.Context, address string) poolKey {
-	l := rt.spec().Listen
-	key := poolKey{address: address, tls: l.BackendTLS, ca: l.BackendCAFile, proxyProtocol: l.ProxyProtocol}
-	if l.ProxyProtocol != "" {
-		key.client = originOf(ctx).Header
+	protocols.SetUnencryptedHTTP2(true) // c has any TLS
+	t := &http.Transport{
+		DialContext: func(context.Context, string, string) (net.Conn, error) { return newBatchConn(c), nil },
+		Protocols:   &protocols, DisableCompression: true, HTTP2: &http.HTTP2Config{MaxReceiveBufferPerStream: streamWindow},
 	}
-	return key
+	return t.NewClientConn(ctx, "http", address)
 }
 
-// reuse returns a link over one of the open HTTP/2 connections to e, or nil if none has room.
-func (rt *route) reuse(ctx context.Context, e *endpoint) *link {
-	address, epoch := rt.addressAndEpoch(e)
-	key := rt.poolKey(ctx, address)
-	e.pool.mu.Lock()
-	defer e.pool.mu.Unlock()
-	for _, c := range e.pool.conns[key] {
-		if c.Available() > 0 && c.Reserve() == nil { // Reserve alone ignores a GOAWAY
-			c.open, c.used = c.open+1, true
-			callOf(ctx).at.Store(e)
-			return &link{e: e, address: address, epoch: epoch, dialled: -1, shared: c}
+// window returns how much of a connection's flow-control window the request may occupy.
+func (r *request) window() int {
+	if data, whole := r.upload.whole(); whole {
+		return min(len(data), sharedWindow)
+	}
+	if r.ContentLength < 0 {
+		return sharedWindow
+	}
+	return int(min(r.ContentLength, sharedWindow))
+}
+
+// reserve returns a connection with room for another stream and its window, or nil.
+func (p *pool) reserve(key poolKey, window int) *sharedConn {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	all := p.conns[key]
+	for i, c := range all {
+		if c.window+window <= sharedWindow && c.Available() > 0 && c.Reserve() == nil { // Reserve alone ignores a GOAWAY
+			c.open, c.window, c.used = c.open+1, c.window+window, true
+			all[0], all[i] = c, all[0]
+			return c
 		}
 	}
 	return nil
 }
 
 // startHTTP2 begins to use HTTP/2 on the new connection of l.
-func (rt *route) startHTTP2(ctx context.Context, l *link) error {
-	c, err := http2Transport(func(context.Context, string, string) (net.Conn, error) { return newBatchConn(l.Conn), nil }).NewClientConn(ctx, "http", l.address)
+func startHTTP2(ctx context.Context, l *link, r *request) error {
+	c, err := newHTTP2Conn(ctx, l.Conn, l.address)
 	if err != nil {
 		_ = l.Close()
 		return err
 	}
-	l.shared = &sharedConn{ClientConn: c, pool: &l.e.pool, key: rt.poolKey(ctx, l.address), open: 1}
+	l.window = r.window()
+	l.http2 = &sharedConn{ClientConn: c, pool: &l.e.pool, key: r.poolKey(l), open: 1, window: l.window}
 	return nil
 }
 
-// share offers c to other requests while wanted is true. It follows the first response, by which the
+// share offers c to other requests while e takes traffic. It follows the first response, by which the
 // server's limit on streams is known.
-func (c *sharedConn) share(ctx context.Context, wanted func() bool) {
+func (c *sharedConn) share(r *request, e *endpoint) {
 	p := c.pool
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if c.idle != nil || !wanted() {
+	if c.idle != nil || !e.active.Load() || r.rt.lifetime.Err() != nil {
 		return
 	}
 	if p.conns == nil {
@@ -98,7 +102,7 @@ func (c *sharedConn) share(ctx context.Context, wanted func() bool) {
 	}
 	p.conns[c.key], c.pooled, c.idle = append(p.conns[c.key], c), true, time.AfterFunc(idleCheck, c.expire)
 	if c.key.proxyProtocol != "" { // no other client can use it
-		c.unwatch = context.AfterFunc(clientConnOf(ctx).lifetime, func() {
+		c.unwatch = context.AfterFunc(r.conn.lifetime, func() {
 			p.mu.Lock()
 			defer p.mu.Unlock()
 			p.remove(c)
@@ -137,11 +141,25 @@ func (c *sharedConn) unshare() {
 }
 
 // release ends one request.
-func (c *sharedConn) release() {
+func (c *sharedConn) release(window int) {
 	c.pool.mu.Lock()
 	defer c.pool.mu.Unlock()
-	c.open--
-	c.closeIfDone()
+	if c.open, c.window = c.open-1, c.window-window; c.pooled && c.open == 0 && c.pool.hasSpare(c.key) {
+		c.pool.remove(c)
+	} else {
+		c.closeIfDone()
+	}
+}
+
+// hasSpare reports whether more than maxUnused connections carry no request. The caller holds p.mu.
+func (p *pool) hasSpare(key poolKey) bool {
+	unused := 0
+	for _, c := range p.conns[key] {
+		if c.open == 0 {
+			unused++
+		}
+	}
+	return unused > maxUnused
 }
 
 func (c *sharedConn) closeIfDone() {

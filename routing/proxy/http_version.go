@@ -3,9 +3,14 @@ package proxy
 import (
 	"context"
 	"crypto/tls"
+	"errors"
+	"io"
 	"net"
+	"net/netip"
 	"strings"
 	"time"
+
+	"github.com/forestall/forestall/routing/internal/http1"
 )
 
 // http2Start is how an HTTP/2 client begins.
@@ -15,8 +20,8 @@ const http2Start = "PRI * HTTP/2.0"
 func startsHTTP2(ctx context.Context, c *prefixed) (bool, error) {
 	socket := c.Conn // the caller may replace it
 	defer context.AfterFunc(ctx, func() { _ = socket.Close() })()
-	chunk := buffers{}.Get()
-	defer buffers{}.Put(chunk)
+	chunk := getChunk()
+	defer putChunk(chunk)
 	err := c.SetReadDeadline(time.Now().Add(headerTimeout))
 	for err == nil && len(c.unread) < len(http2Start) && strings.HasPrefix(http2Start, string(c.unread)) {
 		var n int
@@ -29,23 +34,61 @@ func startsHTTP2(ctx context.Context, c *prefixed) (bool, error) {
 	return strings.HasPrefix(string(c.unread), http2Start), c.SetReadDeadline(time.Time{})
 }
 
-// negotiatesHTTP2 runs the handshake of c. After an error, the HTTP/1 server responds and closes c.
-func negotiatesHTTP2(ctx context.Context, c *tls.Conn) bool {
+// negotiatesHTTP2 runs the handshake of c.
+func negotiatesHTTP2(ctx context.Context, c *tls.Conn) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, headerTimeout)
 	defer cancel()
-	return c.HandshakeContext(ctx) == nil && c.ConnectionState().NegotiatedProtocol == "h2"
+	err := c.HandshakeContext(ctx)
+	if plain, ok := errors.AsType[tls.RecordHeaderError](err); ok && plain.Conn != nil {
+		_, _ = io.WriteString(plain.Conn, "HTTP/1.0 400 Bad Request\r\n\r\nthis address requires HTTPS\n") // it is closed anyway
+	}
+	return err == nil && c.ConnectionState().NegotiatedProtocol == "h2", err
 }
 
-// serveHTTP passes a client to the server for its version of HTTP. Without TLS termination, a client that
+func (pt *port) certificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+	s, found := pt.sites.Load().find(hello.ServerName, anyPath)
+	if !found {
+		pt.countRefusal("unknown_host")
+		return nil, nil // crypto/tls sends the alert unrecognized_name
+	}
+	return s.rt.certificate(hello)
+}
+
+// httpClientConn is the connection of an HTTP client, below any TLS.
+type httpClientConn struct {
+	prefixed
+	port     *port
+	slot     *slot
+	start    preface
+	peer     string          // the IP address in start.peer
+	lifetime context.Context // ends when the client has left
+	end      context.CancelCauseFunc
+}
+
+func (v *httpClientConn) CloseWrite() error { closeWrite(v.Conn); return nil }
+
+func (v *httpClientConn) Close() error {
+	v.end(nil)
+	return v.Conn.Close()
+}
+
+func (v *httpClientConn) addressText(a netip.Addr) string {
+	if a == v.start.peer.Source.Addr() {
+		return v.peer
+	}
+	return a.String()
+}
+
+// serveHTTP serves a client with its version of HTTP. Without TLS termination, a client that
 // does not begin with HTTP/2 is relayed if relayOthers is set.
-func (pt *port) serveHTTP(ctx context.Context, c net.Conn, start preface, terminatesTLS, relayOthers bool) {
-	start.encrypted = terminatesTLS
-	v := &httpClientConn{prefixed: prefixed{c, start.unread}, start: start}
-	v.lifetime, v.end = context.WithCancel(context.Background())
+func (pt *port) serveHTTP(ctx context.Context, c net.Conn, own *slot, start *preface, relayOthers bool) {
+	v := &httpClientConn{prefixed: prefixed{c, start.unread}, port: pt, slot: own, start: *start, peer: start.peer.Source.Addr().String()}
+	v.lifetime, v.end = context.WithCancelCause(context.Background())
 	client, multiplexed, err := net.Conn(v), false, error(nil)
-	if terminatesTLS {
+	if start.encrypted {
 		secure := terminate(v, pt.certificate, "h2", "http/1.1")
-		client, multiplexed = secure, negotiatesHTTP2(ctx, secure)
+		client = secure
+		multiplexed, err = negotiatesHTTP2(ctx, secure)
 	} else {
 		multiplexed, err = startsHTTP2(ctx, &v.prefixed)
 	}
@@ -57,8 +100,12 @@ func (pt *port) serveHTTP(ctx context.Context, c net.Conn, start preface, termin
 		pt.http2().serve(client, v.lifetime.Done())
 	case relayOthers:
 		start.unread = v.unread
-		pt.relay(ctx, c, start)
+		pt.relay(ctx, c, own, start)
+	case start.encrypted:
+		v.serveHTTP1(http1.NewConn(client, c, nil))
 	default:
-		pt.http().serve(client, v.lifetime.Done())
+		conn := http1.NewConn(c, c, v.unread)
+		v.unread = nil
+		v.serveHTTP1(conn)
 	}
 }

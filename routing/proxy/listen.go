@@ -121,9 +121,16 @@ func (rt *route) fail(err error, now time.Time) time.Time {
 }
 
 // refuse counts and resets c, so that the client sees at once that it was not served.
-func (rt *route) refuse(c net.Conn, reason string) {
-	rt.p.refused.WithLabelValues(string(rt.group), reason).Inc()
+func (rt *route) refuse(c net.Conn, reason string, began time.Time) {
+	rt.countRefusal(reason)
+	rt.connectionEnded(refused, began, c.RemoteAddr(), nil, 0)
 	reset(c)
+}
+
+func (rt *route) countRefusal(reason string) {
+	if rt.p.refused.WithLabelValues(string(rt.group), reason).Inc(); reason == "limit" {
+		rt.limited.Add(1)
+	}
 }
 
 func reset(c net.Conn) {

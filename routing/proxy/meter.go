@@ -1,100 +1,47 @@
 package proxy
 
 import (
-	"bytes"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/routing/balance"
+	"github.com/forestall/forestall/routing/internal/pace"
 )
 
-// This file measures an endpoint without parsing the payload. It records the connect time, the
-// time to the first response on each connection, whether that response is an HTTP server
-// error, and whether it is missing. Later requests on the same connection do not affect the
-// weights, because they cannot be sent to another endpoint. They count only as served or waiting.
+// advancingFor is how long a response counts as advancing after its last data. It covers the time between
+// two reports.
+const advancingFor = 2 * time.Second
 
-// weighEvery is how often the weights are recomputed while there is traffic.
-const weighEvery = 100 * time.Millisecond
-
-// tally holds the observations of one endpoint since they were last passed to the balancer.
-type tally struct {
-	served atomic.Uint64 // HTTP responses below 500 since the router started
-
-	mu       sync.Mutex // guards the fields below
-	requests balance.Tally
-	rtt      time.Duration // the shortest connect time, as an estimate of the round trip; 0 if unknown
-	latency  forestall.LatencyCounts
-	took     time.Duration // sum of the times in latency
-	errors   uint64        // HTTP 5xx responses since the router started
-}
-
-func (t *tally) responses() (served, failures uint64, latency forestall.LatencyCounts) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.served.Load(), t.errors, t.latency
-}
-
-// addLatency records the time until a response began. The caller holds t.mu.
-func (t *tally) addLatency(took time.Duration) {
-	t.latency.Add(took)
-	t.took += max(0, took)
-}
-
-func (t *tally) take(late time.Duration, now time.Time) balance.Seen {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.requests.Take(late, now)
-}
-
-func (t *tally) fail() {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.requests.Fail()
-}
-
-// resetRTT discards the round-trip time after the endpoint's address has changed.
-func (t *tally) resetRTT() {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.rtt = 0
-}
-
-// meter measures the requests on one connection.
+// meter follows a request on its endpoint, or the successive requests of a relayed connection.
 type meter struct {
 	*tally
-	// offset is added to the measured response time. It is the connect time in excess of one
+	usual *pace.Table
+	// offset is added to the response time for the balancer. It is the connect time in excess of one
 	// round trip, minus the request's own round trip.
-	offset    time.Duration
-	connected time.Time
-	request   *balance.Request // nil until the first request
-	weighs    bool             // adaptive balancing is on; otherwise only HTTP responses are counted
+	offset  time.Duration
+	weighs  bool             // adaptive balancing is on
+	request *balance.Request // nil until the first request; later ones cannot go elsewhere, and do not count
 
-	asked     atomic.Int64 // since when the client waits for a response, in Unix nanoseconds, or 0
-	responded atomic.Bool
-	timed     atomic.Bool // the first request's latency is recorded; a server's greeting may precede that request
-	streams   atomic.Bool // HTTP/2 or WebSocket, in which the two sides do not take turns
+	expected
+	open    bool      // the request has no outcome yet
+	streams bool      // the two sides do not take turns, as in a WebSocket
+	asked   time.Time // when the request was sent; zero once its response has begun
+	quiet   time.Time // since when the router waits for the endpoint; zero while it waits for the client
+	heard   time.Time // when the endpoint last sent data
+	// waited is the total time that the request has waited for the endpoint, and longest its longest wait.
+	waited, longest time.Duration
 }
 
-// waitingSince returns when the current request was sent, or zero unless its response has yet to begin.
-// m may be nil.
-func (m *meter) waitingSince() time.Time {
-	if m != nil && !m.streams.Load() {
-		if at := m.asked.Load(); at != 0 {
-			return time.Unix(0, at)
-		}
-	}
-	return time.Time{}
+// expected describes the response to a request.
+type expected struct {
+	kind   pace.Kind
+	due    bool    // by its protocol, more data should follow soon
+	atWill bool    // the client has declared that it will wait
+	upload *upload // may be nil
 }
 
-// inRequest reports whether closing the connection would cut a request. perRequest is true if each
-// request has its own connection. m may be nil.
-func (m *meter) inRequest(perRequest bool) bool {
-	return m != nil && perRequest && !m.streams.Load() || !m.waitingSince().IsZero()
-}
-
-func (t *tally) meter(weighs bool, dialled time.Duration, now time.Time) *meter {
+func (rt *route) newMeter(l *link) *meter {
+	t, dialled := &l.e.seen, l.dialled
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if dialled < 0 { // the connection is reused
@@ -103,111 +50,124 @@ func (t *tally) meter(weighs bool, dialled time.Duration, now time.Time) *meter 
 	if t.rtt == 0 || dialled < t.rtt {
 		t.rtt = max(dialled, 1)
 	}
-	return &meter{tally: t, offset: dialled - 2*t.rtt, connected: now, weighs: weighs}
+	return &meter{tally: t, usual: &rt.usual, offset: dialled - 2*t.rtt, weighs: rt.adapts.Load()}
 }
 
-// onRequest records that the client's bytes are being sent to the endpoint.
-func (m *meter) onRequest(chunk []byte) {
-	if m.asked.Load() != 0 {
-		return
-	}
-	now := time.Now()
-	if m.asked.Store(now.UnixNano()); bytes.HasPrefix(chunk, []byte("PRI * HTTP/2")) {
-		m.streams.Store(true)
-	}
-	if !m.weighs || m.responded.Load() {
-		return
-	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.request == nil { // a request exists already if the endpoint sent data first
+// The following methods need m.mu.
+
+// begin records that a request is being sent.
+func (m *meter) begin(e expected, now time.Time) {
+	m.expected, m.open, m.asked, m.quiet, m.waited, m.longest = e, true, now, now, 0, 0
+	if m.weighs && m.request == nil {
 		m.request = m.requests.Begin(now.Add(-m.offset))
 	}
 }
 
-// onResponse records the endpoint's bytes.
-func (m *meter) onResponse(chunk []byte) {
-	asked := m.asked.Swap(0)
-	isHTTP := len(chunk) > 9 && bytes.HasPrefix(chunk, []byte("HTTP/1."))
-	if isHTTP && chunk[9] != '5' {
-		if m.served.Add(1); bytes.HasPrefix(chunk[9:], []byte("101")) {
-			m.streams.Store(true)
-		}
+// responded records that the response has begun.
+func (m *meter) responded(timed bool, now time.Time) {
+	if timed {
+		m.latency.add(now.Sub(m.asked))
 	}
-	if asked != 0 && !m.timed.Swap(true) {
-		m.mu.Lock()
-		m.addLatency(time.Since(time.Unix(0, asked)))
-		m.mu.Unlock()
-	}
-	if m.responded.Swap(true) {
-		return
-	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	how := balance.Answered
-	if isHTTP && chunk[9] == '5' {
-		how = balance.Failed
-		m.errors++
-	}
-	if !m.weighs {
-		return
-	}
-	if m.request == nil {
-		m.request = m.requests.Begin(m.connected.Add(-m.offset))
-	}
-	m.requests.End(m.request, how, time.Now())
+	m.asked, m.respondedAt = time.Time{}, now
+	m.received(now)
 }
 
-// end records that the connection has closed. cut means that the endpoint closed it without a
-// response.
-func (m *meter) end(cut bool) {
-	if cut {
-		m.settle(balance.Failed)
-	} else {
-		m.settle(balance.GivenUp)
+func (m *meter) received(now time.Time) {
+	m.heard = now
+	m.endWait(now)
+}
+
+func (m *meter) endWait(now time.Time) {
+	if !m.quiet.IsZero() {
+		wait := now.Sub(m.quiet)
+		m.quiet, m.waited, m.longest = time.Time{}, m.waited+wait, max(m.longest, wait)
 	}
+}
+
+// overdue reports whether the endpoint has been silent for far longer than is usual for such a request.
+// Without a precedent, a request is overdue only if the endpoint has stopped responding to all others too.
+func (m *meter) overdue(now time.Time) bool {
+	if !m.open || m.atWill || m.quiet.IsZero() {
+		return false
+	}
+	wait := now.Sub(m.quiet)
+	return wait > 2*m.longest && m.usual.Overdue(m.kind, wait, m.due && now.Sub(m.respondedAt) > wait/2) && !m.upload.awaitsClient()
+}
+
+// giveUp returns the outcome of a request whose client has left.
+func (m *meter) giveUp(now time.Time) outcome {
+	if m.overdue(now) {
+		return unanswered
+	}
+	if m.open && !m.quiet.IsZero() && now.Sub(m.quiet) >= pace.MinWait {
+		m.usual.Held(m.kind)
+	}
+	return abandoned
 }
 
 // settle gives the balancer the request's outcome, unless it has one.
-func (m *meter) settle(how balance.Outcome) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
+func (m *meter) settle(how balance.Outcome, now time.Time) {
 	if m.request != nil {
-		m.requests.End(m.request, how, time.Now())
+		m.requests.End(m.request, how, now)
 	}
 }
 
-// weigh passes the latest observations to the balancer, at most once per weighEvery.
-func (rt *route) weigh() {
-	if rt.p.cfg.Advise == nil {
+// end counts the outcome of the request, unless it has one.
+func (m *meter) end(how outcome, now time.Time) {
+	if !m.open {
 		return
 	}
+	m.open = false
+	m.counts[how]++
+	if m.endWait(now); how != cut {
+		m.durations.Add(m.waited - m.rtt)
+	}
+	if how == served {
+		m.usual.Served(m.kind, m.longest, now)
+	}
+}
+
+func (o outcome) forBalancer() balance.Outcome {
+	switch {
+	case o.isFailure():
+		return balance.Failed
+	case o == served, o == rejected:
+		return balance.Answered
+	}
+	return balance.GivenUp
+}
+
+// The following methods take m.mu.
+
+// update calls f with the lock held.
+func (m *meter) update(f func(now time.Time)) {
 	now := time.Now()
-	last := rt.weighed.Load()
-	if since := now.UnixNano() - last; since >= 0 && since < int64(weighEvery) || !rt.weighed.CompareAndSwap(last, now.UnixNano()) {
-		return
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	f(now)
+}
+
+// report adds the state of the request to s.
+func (m *meter) report(s *forestall.EndpointStatus, now time.Time) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !m.streams && !m.asked.IsZero() {
+		s.LongestWait = max(s.LongestWait, forestall.Duration(now.Sub(m.asked)))
 	}
-	r := rt.spec()
-	advice := rt.p.cfg.Advise(r)
-	advice.Adapts = advice.Adapts && r.Listen.Affinity != forestall.AffinitySource // all routers must use the same weights
-	rt.adapts.Store(advice.Adapts)
-	rt.mu.Lock()
-	defer rt.mu.Unlock()
-	if !sameVersion(r, rt.now) {
-		return // the advice is for an older route
+	if m.overdue(now) {
+		s.Stalled++
+	} else if now.Sub(m.heard) <= advancingFor {
+		s.Advancing++
 	}
-	rt.divert(advice.Diversion, now)
-	for i := range rt.balance.Ends {
-		rt.balance.Ends[i].Near = advice.Near[rt.endpoints[i].Resource]
+}
+
+// inRequest reports whether closing the link would cut a request. perRequest is true if the link
+// ends with its request. m may be nil.
+func (m *meter) inRequest(perRequest bool) bool {
+	if m == nil {
+		return false
 	}
-	if !advice.Adapts {
-		rt.balance.Trust()
-		return
-	}
-	seen := make([]balance.Seen, len(rt.balance.Ends))
-	for i := range seen {
-		seen[i] = rt.endpoints[i].seen.take(rt.balance.Late, now)
-		seen[i].Score = advice.Scores[rt.endpoints[i].Resource]
-	}
-	rt.balance.Weigh(seen, now)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return !m.streams && (perRequest || !m.asked.IsZero())
 }

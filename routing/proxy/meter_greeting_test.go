@@ -10,7 +10,7 @@ import (
 
 func TestFirstRequestAfterServerGreetingIsTimed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := new(tally).meter(false, 0, time.Now())
+		m := newRelayMeter(new(route).newMeter(&link{e: newEndpoint("a")}))
 		m.onResponse([]byte("greeting"))
 		for _, took := range []time.Duration{5 * time.Millisecond, time.Second} {
 			m.onRequest([]byte("request"))
@@ -19,7 +19,7 @@ func TestFirstRequestAfterServerGreetingIsTimed(t *testing.T) {
 		}
 		var want forestall.LatencyCounts
 		want.Add(5 * time.Millisecond)
-		if _, _, got := m.responses(); got != want {
+		if got, _ := m.counters(); got.Latency != want {
 			t.Errorf("got %v, want %v", got, want)
 		}
 	})

@@ -3,12 +3,14 @@ package proxy
 import (
 	"context"
 	"io"
+	"net"
 	"net/http"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/routing/internal/http1"
 )
 
 // An endpoint with Mirror set receives copies of read requests, so that it can be evaluated
@@ -112,20 +114,19 @@ func (rt *route) mirrored() (e *endpoint, address string) {
 
 // startMirror sends a copy of r to the mirror endpoint, if there is one. It returns a channel
 // for the original request's result, which the caller must close, or nil if r is not mirrored.
-func (w *httpRoute) startMirror(r *http.Request) chan<- requestResult {
-	if !safeToRepeat(r) || r.Method == http.MethodOptions || r.Header.Get("Upgrade") != "" {
+func (r *request) startMirror() chan<- requestResult {
+	if !r.safeToRepeat() || r.Method == http.MethodOptions || r.upgrade != "" {
 		return nil
 	}
-	e, address := w.rt.mirrored()
+	e, address := r.rt.mirrored()
 	if e == nil || !e.mirror.begin() {
 		return nil
 	}
-	twin := r.Clone(context.Background())
-	twin.URL.Host = address
+	twin := &request{Request: r.Clone(context.Background()), site: r.site, from: r.from, target: r.target, http2: r.http2}
 	twin.Header.Set("Forestall-Copy", "1")
 	read := make(chan requestResult, 1)
-	w.runMirror(func(ctx context.Context) {
-		copied := w.sendMirror(twin.WithContext(withOrigin(ctx, originOf(r.Context()))))
+	r.rt.p.conns.Go(func() {
+		copied := twin.sendMirror(address)
 		e.mirror.end()
 		if own, told := <-read; told {
 			e.mirror.add(own, copied)
@@ -134,17 +135,38 @@ func (w *httpRoute) startMirror(r *http.Request) chan<- requestResult {
 	return read
 }
 
-// sendMirror sends r and discards the response.
-func (w *httpRoute) sendMirror(r *http.Request) requestResult {
-	began, transport := time.Now(), w.mirrorTransport
-	if w.usesHTTP2(r) {
-		transport = w.mirrorHTTP2
-	}
-	res, err := transport.RoundTrip(r)
-	a := resultOf(began, res, err)
+// sendMirror sends r on a connection of its own, and discards the response.
+func (r *request) sendMirror(address string) requestResult {
+	began := time.Now()
+	ctx, cancel := context.WithTimeout(r.rt.lifetime, mirrorTimeout)
+	defer cancel()
+	var res *http.Response
+	conn, err := r.rt.dialBackend(&call{Context: ctx, request: r}, address)
 	if err == nil {
-		io.Copy(io.Discard, io.LimitReader(res.Body, mirrorReadLimit))
-		res.Body.Close()
+		context.AfterFunc(ctx, func() { _ = conn.Close() })
+		res, err = r.sendOnce(ctx, conn, address)
 	}
-	return a
+	result := resultOf(began, res, err)
+	if err == nil {
+		_, _ = io.Copy(io.Discard, io.LimitReader(res.Body, mirrorReadLimit)) // the original's body is not compared either
+	}
+	return result
+}
+
+func (r *request) sendOnce(ctx context.Context, conn net.Conn, address string) (res *http.Response, err error) {
+	if r.http2 {
+		c, err := newHTTP2Conn(ctx, conn, address)
+		if err != nil {
+			return nil, err
+		}
+		return c.RoundTrip(r.outgoing(ctx))
+	}
+	c := http1.NewConn(conn, nil, nil)
+	_, err = c.Write(r.appendHead(nil, http1.Unframed))
+	for err == nil && (res == nil || res.StatusCode < http.StatusOK) {
+		if err = c.AwaitResponse(); err == nil {
+			res, err = c.ReadResponse(r.Request)
+		}
+	}
+	return res, err
 }

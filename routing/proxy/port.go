@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/routing/internal/quota"
 )
 
 // port is a listener and the routes that it serves: one, or several with listen.hosts. Only
@@ -19,7 +20,10 @@ type port struct {
 	listener      net.Listener
 	closeListener func() error
 	sites         atomic.Pointer[siteTable] // never empty: open connections keep using the last route
-	http, http2   func() *httpServer        // each starts its server on first use
+	http2         func() *http2Server       // starts the server on first use
+	serving       context.Context           // ends with the HTTP connections
+	slots         quota.Account             // of the clients whose site is not known yet
+	clients       atomic.Int64              // open connections
 	goAway        context.CancelFunc        // makes HTTP/2 clients open no more streams
 	end           context.CancelFunc        // closes the HTTP connections
 	quiescing     atomic.Bool               // see Proxy.Quiesce
@@ -32,11 +36,10 @@ func (p *Proxy) openPort(ctx context.Context, address string, first site) (*port
 		return nil, err
 	}
 	serving, end := context.WithCancel(ctx)
-	pt := &port{p: p, address: address, listener: l, closeListener: sync.OnceValue(l.Close), end: end}
-	pt.http = sync.OnceValue(func() *httpServer { return newHTTPServer(serving, pt, nil) })
+	pt := &port{p: p, address: address, listener: l, closeListener: sync.OnceValue(l.Close), serving: serving, end: end}
 	var welcome context.Context
 	welcome, pt.goAway = context.WithCancel(serving)
-	pt.http2 = sync.OnceValue(func() *httpServer { return newHTTPServer(serving, pt, welcome.Done()) })
+	pt.http2 = sync.OnceValue(func() *http2Server { return newHTTP2Server(pt, welcome.Done()) })
 	pt.sites.Store(newSiteTable([]site{first}, nil))
 	p.ports[address] = pt
 	p.accepting.Add(1)
@@ -92,19 +95,20 @@ func (pt *port) accept(ctx context.Context) {
 			}
 			continue
 		}
-		if !p.occupy() {
-			p.vacate()
-			pt.refuse(c, "limit")
+		sites := pt.sites.Load()
+		own := pt.admit(c, sites)
+		if own == nil {
 			continue
 		}
-		sites := pt.sites.Load()
+		pt.clients.Add(1)
 		relayed := !sites.all[0].listen.IsHTTP() && !sites.all[0].listen.HoldsSessions()
 		if relayed {
 			p.relaying.Add(1)
 		}
 		p.spawn(func() {
-			pt.serve(ctx, c, sites)
-			p.vacate()
+			pt.serve(ctx, c, own, sites)
+			own.free()
+			pt.clients.Add(-1)
 			if relayed {
 				p.relaying.Add(-1)
 			}
@@ -112,8 +116,26 @@ func (pt *port) accept(ctx context.Context) {
 	}
 }
 
+// admit returns the slot of a new client, or refuses it and returns nil.
+func (pt *port) admit(c net.Conn, sites *siteTable) *slot {
+	own, only := &slot{pool: &pt.p.slots, account: &pt.slots}, sites.all[0].rt
+	if len(sites.all) == 1 {
+		own.account = &only.slots
+	}
+	switch {
+	case own.pool.Take(own.account):
+		return own
+	case len(sites.all) == 1:
+		only.requests.Add(1)
+		only.refuse(c, "limit", time.Now())
+	default:
+		pt.refuse(c, "limit")
+	}
+	return nil
+}
+
 // serve handles one client until its connection is closed.
-func (pt *port) serve(ctx context.Context, c net.Conn, sites *siteTable) {
+func (pt *port) serve(ctx context.Context, c net.Conn, own *slot, sites *siteTable) {
 	first := sites.all[0] // all sites have the same protocol and TLS mode
 	if first.listen.Protocol == forestall.ProtocolPostgres {
 		first.rt.requests.Add(1)
@@ -129,26 +151,32 @@ func (pt *port) serve(ctx context.Context, c net.Conn, sites *siteTable) {
 	case err != nil:
 		pt.refuse(c, "protocol")
 	case first.listen.IsHTTP(), first.listen.Protocol == forestall.ProtocolDetect:
-		pt.serveHTTP(ctx, c, start, first.listen.TLS == forestall.TLSTerminate, !first.listen.IsHTTP())
+		start.encrypted = first.listen.TLS == forestall.TLSTerminate
+		pt.serveHTTP(ctx, c, own, &start, !first.listen.IsHTTP())
 	default:
-		pt.relay(ctx, c, start)
+		pt.relay(ctx, c, own, &start)
 	}
 }
 
 // relay passes a connection to the site that its TLS server name selects.
-func (pt *port) relay(ctx context.Context, c net.Conn, start preface) {
+func (pt *port) relay(ctx context.Context, c net.Conn, own *slot, start *preface) {
 	s, found := pt.sites.Load().find(start.serverName, anyPath)
 	switch {
 	case !found:
 		pt.refuse(c, "unknown_host")
 	case s.listen.Trusts(start.peer.Source.Addr()) && !start.hasHeader:
-		s.rt.refuse(c, "protocol")
+		s.rt.countRefusal("protocol")
+		reset(c)
 	default:
 		from := origin{Header: start.addressesFor(s.listen)}
 		if s.listen.Affinity == forestall.AffinitySource {
 			from.affinity = sourceAffinity(from.Source.Addr())
 		}
 		s.rt.requests.Add(1)
+		if _, ok := own.enter(s.rt); !ok {
+			s.rt.refuse(c, "limit", time.Now())
+			return
+		}
 		s.rt.beginClient(ctx)
 		defer s.rt.endClient()
 		s.rt.relay(withOrigin(ctx, from), c, start.unread)

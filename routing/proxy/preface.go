@@ -116,6 +116,9 @@ func withOrigin(ctx context.Context, o origin) context.Context {
 }
 
 func originOf(ctx context.Context) origin {
+	if c, ok := ctx.Value(callKey{}).(*call); ok {
+		return c.request.from
+	}
 	o, _ := ctx.Value(originKey{}).(origin)
 	return o
 }

@@ -36,6 +36,9 @@ import (
 	"github.com/forestall/forestall/internal/file/durable"
 	"github.com/forestall/forestall/internal/net/netallow"
 	"github.com/forestall/forestall/routing"
+	"github.com/forestall/forestall/routing/internal/accesslog"
+	"github.com/forestall/forestall/routing/internal/lastaddr"
+	"github.com/forestall/forestall/routing/internal/quota"
 )
 
 // Config configures a Proxy. Log is required; the other fields are optional.
@@ -50,7 +53,8 @@ type Config struct {
 	Advise func(r forestall.Route) routing.Advice
 	// MaxConns limits the open and queued connections of all routes together. An HTTP/2
 	// connection counts once for each concurrent request. Further connections and requests
-	// are refused and counted. The default is 16384.
+	// are refused and counted. A route can take four fifths of what the others leave. The default
+	// is 20480, or less if the limit on open files requires that.
 	MaxConns int
 	// Authority, if set, reports whether an epoch of the group is still valid: no later
 	// epoch is known and its lease has not expired. It must return true for multi-writer
@@ -72,6 +76,8 @@ type Config struct {
 	PermitFile func(field, path string) error
 	// ReadOnly makes PostgreSQL sessions read-only by default, and lets them migrate to standbys.
 	ReadOnly bool
+	// AccessLog is the file that gets a line for each request. Empty disables it.
+	AccessLog string
 }
 
 // suspectFor is how long an endpoint is tried last after a failed connection attempt.
@@ -82,7 +88,6 @@ const suspectFor = time.Second
 type Proxy struct {
 	cfg      Config
 	clients  routing.Clients // may be nil
-	open     atomic.Int64    // what counts towards MaxConns
 	refused  *prometheus.CounterVec
 	ended    *prometheus.CounterVec // PostgreSQL sessions
 	migrated *prometheus.CounterVec // PostgreSQL sessions
@@ -91,6 +96,12 @@ type Proxy struct {
 	conns    sync.WaitGroup
 	work     chan func() // hands a function to an idle goroutine; see spawn
 	idle     atomic.Int64
+
+	slots     quota.Pool       // see Config.MaxConns
+	idleConns quota.Pool       // unused HTTP/1 connections to endpoints
+	stalled   quota.Pool       // see maxStalledStreams
+	names     *lastaddr.Dialer // nil with Config.Dial
+	accessLog *accesslog.Log   // may be nil
 
 	ports     map[string]*port // by requested address; used only by Run
 	accepting atomic.Int64     // running accept loops
@@ -115,16 +126,15 @@ func New(cfg Config) (*Proxy, error) {
 		cfg.DialTimeout = time.Second
 	}
 	if cfg.MaxConns <= 0 {
-		cfg.MaxConns = 16384
+		cfg.MaxConns = defaultMaxConns()
 	}
 	if cfg.Listen == nil {
 		cfg.Listen = listenTCP
 	}
+	var names *lastaddr.Dialer
 	if cfg.Dial == nil {
-		d := net.Dialer{KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: keepAliveSeconds * time.Second, Interval: keepAliveSeconds * time.Second, Count: -1}}
-		cfg.Dial = func(ctx context.Context, address string) (net.Conn, error) {
-			return netallow.Dial(ctx, d, "tcp", address)
-		}
+		names = newDialer()
+		cfg.Dial = names.Dial
 	}
 	p := &Proxy{
 		cfg: cfg, wake: make(chan chan struct{}), work: make(chan func()), closed: make(chan struct{}), routes: map[forestall.GroupID]*route{},
@@ -142,6 +152,10 @@ func New(cfg Config) (*Proxy, error) {
 			Help: "PostgreSQL sessions that the router migrated to another server, by group.",
 		}, []string{"group"}),
 	}
+	p.names, p.slots.Size, p.idleConns.Size, p.stalled.Size = names, cfg.MaxConns, cfg.MaxConns/8+1, maxStalledStreams
+	if cfg.AccessLog != "" {
+		p.accessLog = &accesslog.Log{Path: cfg.AccessLog, Errors: cfg.Log}
+	}
 	p.file.OnLateError = func(err error) { p.cfg.Log.Warn("the routes are in effect but could not be saved", "err", err) }
 	if cfg.Metrics != nil {
 		cfg.Metrics.MustRegister(p.refused, p.ended, p.migrated, (*collector)(p))
@@ -153,6 +167,7 @@ func New(cfg Config) (*Proxy, error) {
 	for _, r := range saved {
 		r, p.restrictions[r.Group] = p.restrict(r)
 		p.routes[r.Group] = newRoute(p, r)
+		p.resolveAhead(r)
 	}
 	return p, nil
 }
@@ -240,7 +255,9 @@ func (p *Proxy) shut(end func()) {
 		}
 		r.shut()
 	}
-	p.conns.Wait()
+	if p.conns.Wait(); p.accessLog != nil {
+		p.accessLog.Close()
+	}
 }
 
 // Status returns the counters and any listener error of each route, sorted by group.
@@ -355,9 +372,9 @@ func (p *Proxy) writeRoutes() error {
 type collector Proxy
 
 var (
-	openDesc    = prometheus.NewDesc("forestall_router_connections", "Open connections from this router to each endpoint.", []string{"group", "resource"}, nil)
-	totalDesc   = prometheus.NewDesc("forestall_router_connections_total", "Connections that this router has opened to each endpoint.", []string{"group", "resource"}, nil)
-	failedDesc  = prometheus.NewDesc("forestall_router_failed_connections_total", "Connections to each endpoint that failed or were closed before the first response byte.", []string{"group", "resource"}, nil)
+	openDesc    = prometheus.NewDesc("forestall_router_connections", "Open connections from this router to each endpoint, or open requests with protocol http.", []string{"group", "resource"}, nil)
+	totalDesc   = prometheus.NewDesc("forestall_router_connections_total", "Connections that this router has opened to each endpoint, or requests with protocol http.", []string{"group", "resource"}, nil)
+	failedDesc  = prometheus.NewDesc("forestall_router_failed_connections_total", "Failed connection attempts to each endpoint, and requests without a complete response.", []string{"group", "resource"}, nil)
 	bytesDesc   = prometheus.NewDesc("forestall_router_bytes_total", "Bytes relayed to and from each endpoint.", []string{"group", "resource"}, nil)
 	lostDesc    = prometheus.NewDesc("forestall_router_lost_weight_ratio", "Fraction of an endpoint's weight that adaptive load balancing has removed on this router.", []string{"group", "resource"}, nil)
 	offersDesc  = prometheus.NewDesc("forestall_router_offers", "1 if this router serves the group's route, 0 if it cannot listen on the address.", []string{"group"}, nil)
@@ -365,7 +382,9 @@ var (
 )
 
 func (c *collector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{openDesc, totalDesc, failedDesc, bytesDesc, lostDesc, waitingDesc, offersDesc, responsesDesc, latencyDesc} {
+	for _, d := range []*prometheus.Desc{openDesc, totalDesc, failedDesc, bytesDesc, lostDesc, waitingDesc, offersDesc, responsesDesc, latencyDesc,
+		requestsDesc, durationDesc, stalledDesc, advancingDesc, droppedDesc,
+	} {
 		ch <- d
 	}
 }
@@ -386,6 +405,10 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 			ch <- prometheus.MustNewConstMetric(totalDesc, prometheus.CounterValue, float64(e.Total), g, r)
 			ch <- prometheus.MustNewConstMetric(failedDesc, prometheus.CounterValue, float64(e.Failed), g, r)
 			ch <- prometheus.MustNewConstMetric(bytesDesc, prometheus.CounterValue, float64(e.Bytes), g, r)
+			if s.Asked > 0 {
+				ch <- prometheus.MustNewConstMetric(stalledDesc, prometheus.GaugeValue, float64(e.Stalled), g, r)
+				ch <- prometheus.MustNewConstMetric(advancingDesc, prometheus.GaugeValue, float64(e.Advancing), g, r)
+			}
 			ch <- prometheus.MustNewConstMetric(lostDesc, prometheus.GaugeValue, e.Lost/100, g, r)
 		}
 	}

@@ -532,7 +532,7 @@ func TestConnectionsAboveLimitAreRefused(t *testing.T) {
 		t.Errorf("the second connection got %q", got)
 	}
 	c.Close()
-	until(t, func() bool { return p.open.Load() == 0 })
+	until(t, func() bool { return p.slots.Used() == 0 })
 	if got, err := visit(addr, ""); err != nil || got != "b\n" {
 		t.Errorf("after the first ended: %q %v", got, err)
 	}

@@ -57,7 +57,7 @@ func (rt *route) queue(ctx context.Context) (held context.Context, done func(), 
 		return nil, nil, "hold_full"
 	}
 	held, cancel := context.WithTimeout(ctx, spec.HoldFor.D())
-	stop := context.AfterFunc(callOf(ctx).ctx, cancel)
+	stop := context.AfterFunc(rt.lifetime, cancel)
 	return held, func() { stop(); cancel(); rt.waiting.Add(-1) }, ""
 }
 

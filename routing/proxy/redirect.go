@@ -23,7 +23,7 @@ func (rt *route) listenForRedirects(ctx context.Context, now time.Time) time.Tim
 	r = forestall.Route{Group: r.Group, Version: r.Version, Epoch: r.Epoch, Listen: r.Listen.Redirect()}
 	if second == nil {
 		second = newRoute(rt.p, r)
-		second.httpHandler = func() http.Handler { return http.HandlerFunc(rt.redirect) }
+		second.redirectsTo = rt
 		rt.redirects.Store(second)
 	}
 	_, _ = second.set(r) // it has the versions of rt, which never decrease
@@ -51,13 +51,13 @@ func (rt *route) redirectError() error {
 }
 
 // redirect sends the client to the same host and path at the route's address.
-func (rt *route) redirect(rw http.ResponseWriter, r *http.Request) {
+func (rt *route) redirect(r *request) {
 	name := (&url.URL{Host: r.Host}).Hostname()
 	if name == "" || r.URL.Opaque != "" || r.URL.Path == "*" {
-		http.Error(rw, "use HTTPS", http.StatusBadRequest)
+		r.reject(http.StatusBadRequest, "use HTTPS")
 		return
 	}
 	_, number, _ := net.SplitHostPort(rt.spec().Listen.Address)
-	rw.Header().Set("Location", "https://"+strings.TrimSuffix(net.JoinHostPort(name, number), ":443")+r.URL.RequestURI())
-	rw.WriteHeader(http.StatusPermanentRedirect)
+	to := "https://" + strings.TrimSuffix(net.JoinHostPort(name, number), ":443") + r.URL.RequestURI()
+	r.respond(http.StatusPermanentRedirect, http.Header{"Location": {to}}, "")
 }

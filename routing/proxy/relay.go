@@ -3,6 +3,7 @@ package proxy
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"slices"
 	"syscall"
@@ -12,18 +13,20 @@ import (
 // relay connects client to an endpoint, sends the already read bytes in first, and copies data
 // in both directions until both have ended.
 func (rt *route) relay(ctx context.Context, client net.Conn, first []byte) {
+	began := time.Now()
 	l, reason := rt.connect(ctx, nil)
 	if l == nil {
-		rt.refuse(client, reason)
+		rt.refuse(client, reason, began)
 		return
 	}
 	e, c := l.e, &conn{client: client, link: l}
 	if rt.p.cfg.Authority != nil {
 		c.epochValid = func() bool { return rt.mayForward(l.epoch) }
 	}
-	c.meter = e.seen.meter(rt.adapts.Load(), l.dialled, time.Now())
+	l.meter = rt.newMeter(l)
+	c.meter = newRelayMeter(l.meter)
 	l.drop = func(why string) { // closing the sockets ends both copy loops, which relay waits for
-		if why == "failed" { // a truncated response must not look complete
+		if c.meter.onDrop(why); why == "failed" { // a truncated response must not look complete
 			reset(client)
 			reset(l.Conn)
 		}
@@ -38,20 +41,23 @@ func (rt *route) relay(ctx context.Context, client net.Conn, first []byte) {
 		l.Write(first)
 		e.bytes.Add(uint64(len(first)))
 	}
-	var cut bool
+	var got int64
+	var closedEarly bool
 	back := make(chan struct{})
 	rt.p.spawn(func() { // ends with the connection; back is waited for below
 		defer close(back)
-		got, err := c.relayResponses()
-		cut = got == 0 && cutShort(c.clientState.Load(), err)
+		var err error
+		got, err = c.relayResponses()
+		closedEarly = got == 0 && cutShort(c.clientState.Load(), err)
 	})
 	sent := int64(len(first)) + c.relayRequests()
 	<-back
 	c.close()
-	if cut && sent > 0 {
-		e.failed.Add(1)
+	from := fmt.Stringer(client.RemoteAddr())
+	if o := originOf(ctx); o.Source.IsValid() {
+		from = o.Source
 	}
-	c.meter.end(cut && sent > 0)
+	rt.connectionEnded(c.meter.onClose(closedEarly && sent > 0), began, from, l, got)
 	rt.leave(l)
 }
 
@@ -88,16 +94,16 @@ func (rt *route) forgetRemoved() {
 func (rt *route) join(ctx context.Context, l *link) bool {
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
-	if ctx.Err() != nil {
+	if ctx.Err() != nil || rt.lifetime.Err() != nil {
 		return false
 	}
 	if len(l.e.links) == 0 && !slices.Contains(rt.endpoints, l.e) { // the endpoint left the route during the dial
 		rt.endpoints = append(rt.endpoints, l.e)
 	}
-	if _, in := l.e.links[l]; !in {
-		l.e.links[l] = struct{}{}
+	if _, in := l.e.links[l]; !in && !l.resent {
 		l.e.total.Add(1)
 	}
+	l.e.links[l] = struct{}{}
 	return true
 }
 
@@ -108,7 +114,7 @@ const lateResponseWait = time.Second
 // relayRequests forwards the client's data and then half-closes the link.
 func (c *conn) relayRequests() int64 {
 	n, err := copyStream(c.link.Conn, c.client, nil, c.meter.onRequest, &c.e.bytes)
-	if err == nil { // store it before the half-close, after which the endpoint may close at once
+	if c.meter.onClientEnd(); err == nil { // store it before the half-close, after which the endpoint may close at once
 		c.clientState.Store(1)
 	} else { // either the client or the endpoint has disconnected
 		c.clientState.Store(2)

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"net/http"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -15,6 +14,8 @@ import (
 	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/routing"
 	"github.com/forestall/forestall/routing/balance"
+	"github.com/forestall/forestall/routing/internal/pace"
+	"github.com/forestall/forestall/routing/internal/quota"
 )
 
 // relisten is the retry backoff for a listen address that another process uses. The delays are
@@ -36,7 +37,14 @@ type route struct {
 
 	lifetime    context.Context // ends when the route is removed or the router stops
 	end         context.CancelFunc
-	httpHandler func() http.Handler // creates the handler on first use
+	redirectsTo *route // set if it serves that route's listen.redirect_from
+
+	slots, idleConns, stalled quota.Account // in the pools of the same names in Proxy
+	refused, limited          atomic.Uint64 // see forestall.RouterStatus
+	finite                    atomic.Int64  // open HTTP requests that should end by themselves
+	retries                   retryBudget
+	usual                     pace.Table
+	results                   results
 
 	mu          sync.Mutex // guards the fields below; never held across I/O
 	now         forestall.Route
@@ -60,15 +68,17 @@ type route struct {
 // endpoint is one target of a route. After its removal from the route, it is kept while it has
 // connections.
 type endpoint struct {
-	forestall.Endpoint        // from the latest route; guarded by route.mu
+	forestall.Endpoint // from the latest route; guarded by route.mu
+	id                 forestall.ResourceID
 	tag                uint64 // hash of the resource ID, for affinity
 	cut                int    // connections closed at the current drain deadline; guarded by route.mu
-	total, failed      atomic.Uint64
+	total              atomic.Uint64
 	bytes              atomic.Uint64
 	active             atomic.Bool // it has a weight in the route and is not draining
 	seen               tally
 	mirror             mirror
 	pool               pool
+	idle               idlePool
 	logins             loginLimiter
 	full               atomic.Bool            // the server has no connection slots for early logins
 	turn               time.Time              // earliest time of the next connection during slow start; guarded by route.mu
@@ -83,7 +93,7 @@ type endpoint struct {
 }
 
 func newEndpoint(id forestall.ResourceID) *endpoint {
-	return &endpoint{tag: hash64([]byte(id)), links: map[*link]struct{}{}, dials: map[*dialling]struct{}{}}
+	return &endpoint{id: id, tag: hash64([]byte(id)), links: map[*link]struct{}{}, dials: map[*dialling]struct{}{}}
 }
 
 // setActive sets whether e accepts traffic, and cancels its dials if not. The caller holds
@@ -95,16 +105,20 @@ func (e *endpoint) setActive(may bool) {
 		}
 		e.pool.retire()
 	}
+	e.idle.setOpen(may)
 }
 
-// link is one connection to an endpoint, or one HTTP/2 stream.
+// link is one connection to an endpoint, or one HTTP request on such a connection.
 type link struct {
-	net.Conn              // nil if shared was already open
-	shared    *sharedConn // nil without HTTP/2
+	net.Conn               // nil if the connection is reused
+	http1     *backendConn // nil without HTTP/1
+	http2     *sharedConn  // nil without HTTP/2
+	window    int          // see request.window
+	resent    bool         // the endpoint's total includes the request
 	e         *endpoint
 	address   string
 	meter     *meter        // nil for a PostgreSQL session
-	dialled   time.Duration // connect time; negative if shared was already open
+	dialled   time.Duration // connect time; negative if the connection is reused
 	epoch     uint64        // epoch of the route that chose e
 	loginSlot *loginSlot    // nil if the link needs no login slot
 	held      atomic.Bool   // its session is paused between transactions and can outlive the link
@@ -124,6 +138,7 @@ func (l *link) Close() error {
 type conn struct {
 	client net.Conn
 	*link
+	meter       *relayMeter
 	epochValid  func() bool  // checked before a response is forwarded; nil means always valid
 	clientState atomic.Int32 // 0 while the client may send more, 1 after EOF, 2 after an error
 }
@@ -136,7 +151,6 @@ func (c *conn) close() {
 func newRoute(p *Proxy, r forestall.Route) *route {
 	rt := &route{p: p, group: r.Group, poll: make(chan struct{}, 1), changed: make(chan struct{}), pgSessions: map[*session]struct{}{}}
 	rt.lifetime, rt.end = context.WithCancel(context.Background())
-	rt.httpHandler = sync.OnceValue(func() http.Handler { return newHTTPHandler(rt) })
 	rt.put(r, time.Now())
 	return rt
 }
@@ -262,25 +276,17 @@ func (rt *route) status() forestall.RouterStatus {
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
 	s := forestall.RouterStatus{Group: rt.now.Group, Version: rt.now.Version, Waiting: int(rt.waiting.Load()), Asked: rt.requests.Load()}
+	s.Refused, s.Limited = rt.refused.Load(), rt.limited.Load()
 	if err := cmp.Or(rt.listenError(), tlsErr); err != nil {
 		s.Error = err.Error()
 	}
 	for i, e := range rt.endpoints {
-		held := 0
-		for l := range e.links {
-			if l.held.Load() {
-				held++
-			}
-		}
-		part, why := 1.0, ""
+		status := e.status(time.Now())
 		if i < len(rt.balance.Ends) {
-			part, why = rt.balance.Ends[i].Part()
+			part, why := rt.balance.Ends[i].Part()
+			status.Lost, status.Why = 100*(1-part), why
 		}
-		served, failures, latency := e.seen.responses()
-		s.Endpoints = append(s.Endpoints, forestall.EndpointStatus{
-			Resource: e.Resource, Open: len(e.links) - held, Held: held, Total: e.total.Load(), Failed: e.failed.Load(), Errors: failures, Bytes: e.bytes.Load(),
-			Lost: 100 * (1 - part), Why: why, Cut: e.cut, Copies: e.mirror.status(), Served: served, Latency: latency, LongestWait: forestall.Duration(e.longestWait(time.Now())),
-		})
+		s.Endpoints = append(s.Endpoints, status)
 	}
 	return s
 }

@@ -59,6 +59,8 @@ type session struct {
 	over         bool              // the session is ending
 	split        bool              // the client has received a partial message, so no error can be sent
 	clientParams map[string]string // the server parameters that the client was last sent
+	opening      loginState
+	sent         int64 // bytes to the client
 }
 
 // server is a session's link to one PostgreSQL server, and the session state read from it.
@@ -114,7 +116,10 @@ func (rt *route) servePostgres(ctx context.Context, raw net.Conn) {
 			s.tracker.block("protocol")
 		}
 	}
+	began := time.Now()
 	l, reason := rt.connect(ctx, client)
+	s.opening.quiet = time.Now()
+	defer s.record(ctx, began, reason)
 	if l == nil && reason == "" {
 		client.Close()
 		return
@@ -217,6 +222,7 @@ func (s *session) run(ctx context.Context) {
 			if whole {
 				s.mu.Lock()
 				s.tracker.clientMessage(m)
+				s.opening.onClientMessage(m)
 				s.mu.Unlock()
 			}
 		}
@@ -489,7 +495,9 @@ func (s *session) relayResponses(b *server) {
 		}
 		if err != nil {
 			if !any && errors.Is(err, io.EOF) {
-				b.e.failed.Add(1)
+				s.mu.Lock()
+				s.endLogin(b, broken)
+				s.mu.Unlock()
 			}
 			s.serverClosed(b, f.inside() && !silent)
 			return
@@ -514,7 +522,7 @@ func (s *session) writeToClient(b *server, out []byte, split bool) bool {
 		return false
 	}
 	s.mu.Lock()
-	s.split = split
+	s.split, s.sent = split, s.sent+int64(len(out))
 	s.mu.Unlock()
 	return true
 }
@@ -569,12 +577,13 @@ func (s *session) isForRouter(kind byte) bool {
 }
 
 // responseKeep lists the message types whose bodies trackResponse needs.
-const responseKeep = serverKeep + "EKS"
+const responseKeep = serverKeep + "EKRS"
 
 // trackResponse updates the session from a message that is forwarded to the client.
 func (s *session) trackResponse(b *server, m message) {
 	s.mu.Lock()
 	s.tracker.serverMessage(m)
+	s.trackLogin(b, m)
 	boundary := s.tracker.boundary()
 	switch m.kind {
 	case 'K':

@@ -191,7 +191,7 @@ func (rt *route) dialBackend(ctx context.Context, address string) (net.Conn, err
 	if err == nil && l.Protocol == forestall.ProtocolPostgres {
 		err = requestTLS(ctx, raw)
 	}
-	if err == nil && callOf(ctx).http2 {
+	if r := callOf(ctx).request; err == nil && r != nil && r.http2 {
 		config.NextProtos = []string{"h2"}
 	}
 	c := tls.Client(raw, config)

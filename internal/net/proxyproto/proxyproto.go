@@ -49,6 +49,9 @@ func (h Header) Encode(version string) []byte {
 	return encoded
 }
 
+// nginx's stream module sends an IPv4 address in a TCP6 header if the two ends have different families.
+func init() { wire.V1AcceptIPv4InTCP6 = true }
+
 // Read consumes a header of either version. If there is none, it returns ErrAbsent and consumes nothing.
 func Read(r *bufio.Reader) (Header, error) {
 	for n := 1; n <= maxLineV1; n++ { // the library rejects a line that arrives in pieces

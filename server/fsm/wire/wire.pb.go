@@ -230,6 +230,7 @@ type Command struct {
 	//	*Command_SetWatchdog
 	//	*Command_SetPower
 	//	*Command_NoteTraffic
+	//	*Command_RecordChecks
 	//	*Command_SteerRollout
 	Body          isCommand_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
@@ -946,6 +947,15 @@ func (x *Command) GetNoteTraffic() []byte {
 	return nil
 }
 
+func (x *Command) GetRecordChecks() []byte {
+	if x != nil {
+		if x, ok := x.Body.(*Command_RecordChecks); ok {
+			return x.RecordChecks
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetSteerRollout() []byte {
 	if x != nil {
 		if x, ok := x.Body.(*Command_SteerRollout); ok {
@@ -1255,6 +1265,10 @@ type Command_NoteTraffic struct {
 	NoteTraffic []byte `protobuf:"bytes,810,opt,name=note_traffic,json=noteTraffic,proto3,oneof"` // JSON
 }
 
+type Command_RecordChecks struct {
+	RecordChecks []byte `protobuf:"bytes,820,opt,name=record_checks,json=recordChecks,proto3,oneof"` // JSON
+}
+
 type Command_SteerRollout struct {
 	SteerRollout []byte `protobuf:"bytes,410,opt,name=steer_rollout,json=steerRollout,proto3,oneof"` // JSON
 }
@@ -1406,6 +1420,8 @@ func (*Command_SetWatchdog) isCommand_Body() {}
 func (*Command_SetPower) isCommand_Body() {}
 
 func (*Command_NoteTraffic) isCommand_Body() {}
+
+func (*Command_RecordChecks) isCommand_Body() {}
 
 func (*Command_SteerRollout) isCommand_Body() {}
 
@@ -5392,7 +5408,7 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\aRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05actor\x18\x02 \x01(\tR\x05actor\x126\n" +
-	"\bcommands\x18\x03 \x03(\v2\x1a.forestall.wire.v1.CommandR\bcommands\"\x9b#\n" +
+	"\bcommands\x18\x03 \x03(\v2\x1a.forestall.wire.v1.CommandR\bcommands\"\xc3#\n" +
 	"\aCommand\x12\x19\n" +
 	"\bmay_skip\x18\x01 \x01(\bR\amaySkip\x12C\n" +
 	"\finit_cluster\x18\n" +
@@ -5487,6 +5503,7 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\fset_watchdog\x18\xde\x02 \x01(\fH\x00R\vsetWatchdog\x12\x1e\n" +
 	"\tset_power\x18\xdf\x02 \x01(\fH\x00R\bsetPower\x12$\n" +
 	"\fnote_traffic\x18\xaa\x06 \x01(\fH\x00R\vnoteTraffic\x12&\n" +
+	"\rrecord_checks\x18\xb4\x06 \x01(\fH\x00R\frecordChecks\x12&\n" +
 	"\rsteer_rollout\x18\x9a\x03 \x01(\fH\x00R\fsteerRolloutB\x06\n" +
 	"\x04bodyJ\x04\b\x02\x10\n" +
 	"\"U\n" +
@@ -6011,6 +6028,7 @@ func file_wire_wire_proto_init() {
 		(*Command_SetWatchdog)(nil),
 		(*Command_SetPower)(nil),
 		(*Command_NoteTraffic)(nil),
+		(*Command_RecordChecks)(nil),
 		(*Command_SteerRollout)(nil),
 	}
 	file_wire_wire_proto_msgTypes[57].OneofWrappers = []any{

@@ -1,0 +1,74 @@
+package proxy
+
+import (
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/forestall/forestall/routing/internal/accesslog"
+)
+
+// outcome is how a request ended. An endpoint counts one for each attempt, and the route counts the one that
+// the client got. Outside HTTP, a connection is one request.
+type outcome uint8
+
+const (
+	served      outcome = iota
+	rejected            // a complete response that blames the client, such as a 404
+	serverError         // a response that reports a failure, such as a 500
+	broken              // the endpoint closed the connection, or sent an invalid response
+	unanswered          // the time ran out, or the client gave up when the response was overdue
+	abandoned           // the client left earlier
+	cut                 // the router ended it, as at a drain's deadline
+	refused             // it reached no endpoint
+	outcomes
+)
+
+// String returns the name in metrics and in the access log.
+func (o outcome) String() string {
+	return [outcomes]string{"completed", "completed", "failed", "failed", "unanswered", "abandoned", "cut", "refused"}[o]
+}
+
+func (o outcome) isFailure() bool { return o == serverError || o == broken || o == unanswered }
+
+func outcomeOf(status int) outcome {
+	switch {
+	case status >= http.StatusInternalServerError:
+		return serverError
+	case status >= http.StatusBadRequest:
+		return rejected
+	}
+	return served
+}
+
+// outcomeOfDrop returns the outcome of a request that link.drop has ended.
+func outcomeOfDrop(why string) outcome {
+	if why == "failed" {
+		return broken
+	}
+	return cut
+}
+
+// ended records a request that has ended for its client. e has its details.
+func (rt *route) ended(how outcome, began time.Time, e accesslog.Entry) {
+	took := time.Since(began)
+	if rt.results.add(result{e.Status, e.GRPC, how.String()}, took); how == refused {
+		rt.refused.Add(1)
+	}
+	if log := rt.p.accessLog; log != nil {
+		e.Time, e.Group, e.Outcome, e.Seconds = began.Add(took).UTC(), string(rt.group), how.String(), float64(took.Microseconds())/1e6
+		log.Add(e)
+	}
+}
+
+// connectionEnded is like ended, outside HTTP. l is nil if the client reached no endpoint.
+func (rt *route) connectionEnded(how outcome, began time.Time, client fmt.Stringer, l *link, bytes int64) {
+	e := accesslog.Entry{Protocol: "tcp", Bytes: bytes}
+	if rt.p.accessLog != nil {
+		e.Client = client.String()
+	}
+	if l != nil {
+		e.Resource = string(l.e.id)
+	}
+	rt.ended(how, began, e)
+}

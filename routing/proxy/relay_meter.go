@@ -1,0 +1,133 @@
+package proxy
+
+import (
+	"bytes"
+	"strconv"
+	"time"
+
+	"github.com/forestall/forestall/routing/balance"
+	"github.com/forestall/forestall/routing/internal/pace"
+)
+
+// relayMeter measures a connection whose protocol is unknown, from the first bytes after each change of
+// direction. It recognizes HTTP/1, and a database that refuses a session.
+type relayMeter struct {
+	*meter
+	connected time.Time
+	timed     bool    // the first request's latency is recorded; a server's greeting may precede that request
+	result    outcome // of the connection
+}
+
+// newRelayMeter begins to measure a new session, which is open until the endpoint's first bytes.
+func newRelayMeter(m *meter) *relayMeter {
+	m.kind, m.open, m.quiet = greeting, true, time.Now()
+	return &relayMeter{meter: m, connected: m.quiet}
+}
+
+// onRequest records that the client's bytes are being sent to the endpoint.
+func (m *relayMeter) onRequest(chunk []byte) {
+	m.update(func(now time.Time) {
+		switch {
+		case m.streams:
+		case !m.asked.IsZero():
+			m.quiet = now
+		case bytes.HasPrefix(chunk, []byte(http2Start)):
+			m.begin(expected{}, now)
+			m.streams = true
+		default:
+			e := expectedFor(chunk)
+			m.begin(e, now)
+			m.open = e.due || m.heard.IsZero() // in another protocol, the client may not expect a response
+		}
+	})
+}
+
+func expectedFor(request []byte) expected {
+	line, _, _ := bytes.Cut(request[:min(len(request), 2048)], []byte("\r"))
+	method, rest, _ := bytes.Cut(line, []byte(" "))
+	target, version, _ := bytes.Cut(rest, []byte(" "))
+	if !bytes.HasPrefix(version, []byte("HTTP/1.")) {
+		return expected{kind: pace.Session}
+	}
+	return expected{kind: pace.KindOf(string(method), string(target)), due: true, atWill: bytes.Contains(request, []byte(eventStream))}
+}
+
+// onResponse records the endpoint's bytes.
+func (m *relayMeter) onResponse(chunk []byte) {
+	m.update(func(now time.Time) {
+		first, asked, status := m.heard.IsZero(), !m.asked.IsZero(), statusIn(chunk)
+		if !first && !asked && status == 0 {
+			m.heard = now
+			return
+		}
+		if first && !asked {
+			m.begin(expected{kind: greeting}, m.connected)
+		}
+		m.responded(asked && !m.timed, now)
+		m.timed, m.streams = m.timed || asked, m.streams || status == 101
+		switch {
+		case status >= 200 || status == 101:
+			if m.result == served { // otherwise it has been counted when its client left
+				m.open = true
+			}
+			m.end(outcomeOf(status), now)
+			m.settle(outcomeOf(status).forBalancer(), now)
+		case first && refusesSession(chunk):
+			m.fail(broken, now)
+		case first && status == 0:
+			m.usual.Served(m.kind, m.longest, now)
+		}
+		m.open = false
+		m.settle(balance.Answered, now)
+	})
+}
+
+// greeting is the kind of the data that an endpoint sends before any request.
+const greeting = pace.Session + 1
+
+func statusIn(response []byte) int {
+	if len(response) < 12 || !bytes.HasPrefix(response, []byte("HTTP/1.")) {
+		return 0
+	}
+	status, _ := strconv.Atoi(string(response[9:12])) // 0 if it is invalid
+	return status
+}
+
+// refusesSession reports whether the first bytes of a server are MySQL's or Redis's refusal of a new session.
+func refusesSession(b []byte) bool {
+	mysqlError := len(b) > 6 && int(b[0])|int(b[1])<<8 == len(b)-4 && b[2] == 0 && b[3] == 0 && b[4] == 0xff
+	return mysqlError || bytes.HasPrefix(b, []byte("-ERR max number of clients")) || bytes.HasPrefix(b, []byte("-LOADING "))
+}
+
+// fail records the outcome of the open request as that of the connection. The caller holds m.mu.
+func (m *relayMeter) fail(how outcome, now time.Time) {
+	m.result = how
+	m.end(how, now)
+	m.settle(how.forBalancer(), now)
+}
+
+// onClientEnd records that the client has stopped sending. It may still wait for a response.
+func (m *relayMeter) onClientEnd() {
+	m.update(func(now time.Time) {
+		if m.giveUp(now) == unanswered {
+			m.fail(unanswered, now)
+		}
+	})
+}
+
+// onDrop records that the router closes the connection.
+func (m *relayMeter) onDrop(why string) {
+	m.update(func(time.Time) { m.open, m.result = false, outcomeOfDrop(why) })
+}
+
+// onClose returns the outcome of the connection. byEndpoint means that the endpoint closed it before it had sent anything.
+func (m *relayMeter) onClose(byEndpoint bool) (how outcome) {
+	m.update(func(now time.Time) {
+		if byEndpoint && m.open {
+			m.fail(broken, now)
+		}
+		m.settle(balance.GivenUp, now)
+		how = m.result
+	})
+	return how
+}

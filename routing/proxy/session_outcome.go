@@ -1,0 +1,78 @@
+package proxy
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forestall/forestall/routing/internal/pace"
+)
+
+// loginState follows the login of a PostgreSQL session. Later errors and waits depend on the client's queries.
+type loginState struct {
+	quiet  time.Time // since when it waits for the server; zero while it waits for the client
+	over   bool
+	result outcome
+}
+
+func (l *loginState) onClientMessage(m message) {
+	if !l.over && m.kind != 'X' {
+		l.quiet = time.Now()
+	}
+}
+
+// serverFaults are the SQLSTATE classes for a lack of resources, a shutdown, a system error and an internal error.
+var serverFaults = []string{"53", "57", "58", "XX"}
+
+// trackLogin follows a message of the server. The caller holds s.mu.
+func (s *session) trackLogin(b *server, m message) {
+	switch {
+	case s.opening.over:
+	case m.kind == 'Z':
+		if !s.opening.quiet.IsZero() {
+			s.rt.usual.Served(pace.Session, time.Since(s.opening.quiet), time.Now())
+		}
+		s.endLogin(b, served)
+	case m.kind == 'E':
+		how, code := rejected, errorFields(m.body)['C']
+		if slices.ContainsFunc(serverFaults, func(class string) bool { return strings.HasPrefix(code, class) }) {
+			how = broken
+		}
+		s.endLogin(b, how)
+	case m.kind == 'R' && string(m.body) != "\x00\x00\x00\x00": // a challenge
+		s.opening.quiet = time.Time{}
+	default:
+		s.opening.quiet = time.Now()
+	}
+}
+
+// endLogin records the outcome of the login, unless it has one. The caller holds s.mu.
+func (s *session) endLogin(b *server, how outcome) {
+	if s.opening.over {
+		return
+	}
+	if s.opening.over, s.opening.result = true, how; how.isFailure() {
+		b.e.seen.count(how)
+	}
+}
+
+// record counts a session that has ended. refusal is why it got no server, if the client waited for that.
+func (s *session) record(ctx context.Context, began time.Time, refusal string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	how, l := abandoned, (*link)(nil)
+	switch {
+	case s.why != "":
+		how, l = outcomeOfDrop(s.why), s.server.link
+	case s.server != nil:
+		if ctx.Err() == nil && !s.opening.quiet.IsZero() && s.rt.usual.Overdue(pace.Session, time.Since(s.opening.quiet), true) {
+			how = unanswered
+		}
+		s.endLogin(s.server, how)
+		how, l = s.opening.result, s.server.link
+	case refusal != "", time.Since(began) >= pace.MinWait:
+		how = refused
+	}
+	s.rt.connectionEnded(how, began, s.client.RemoteAddr(), l, s.sent)
+}
