@@ -293,7 +293,8 @@ demo-traffic: build ## Demonstrate adaptive load balancing and a rollback; write
 # As root, this runs in its own network namespace and also measures a virtual IP.
 # BENCH='-turns 3 -changes 20' is quicker.
 .PHONY: bench-routing
-bench-routing: build ## Compare the router's throughput and route update latency with HAProxy's
+bench-routing: build ## Compare the router's throughput and route update latency with HAProxy's and Caddy's
+	@tools/unstarted.sh /usr/bin/caddy:caddy:caddy
 	go build -o bin/bench ./bench
 	bin/bench requests -protocol http
 	bin/bench requests -protocol http2

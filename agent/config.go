@@ -77,12 +77,16 @@ type Config struct {
 	IgnoreHardware []string `json:"ignore_hardware,omitempty"`
 	// RestartGrace is how long writers on this node keep running after the agent is
 	// stopped with SIGTERM or SIGINT, up to 1h. It does not delay a failover. With 0s, a
-	// writer is stopped when its lease expires. Default: 5m.
+	// writer is stopped when its lease expires, and the router's listeners close with the
+	// agent. Default: 5m.
 	RestartGrace forestall.Duration `json:"restart_grace"`
-	// RouterGrace is how long a stopping agent waits for its router's requests and streams,
-	// up to 1m. New connections are refused meanwhile, so set it only if clients can use
-	// another router. Default: 0s.
+	// RouterGrace makes a stopping agent refuse new connections, so that a load balancer uses
+	// another router. It is how long the agent then waits for its requests and streams, up to
+	// 1m. Default: 0s, which keeps the listeners open for the next agent.
 	RouterGrace forestall.Duration `json:"router_grace,omitempty"`
+	// AccessLog is the absolute path of a file that gets a line of JSON for each request or
+	// connection through the router. Default: none.
+	AccessLog string `json:"access_log,omitempty"`
 	// Record is how long to keep raw telemetry in the recordings subdirectory of data_dir,
 	// for forestall backtest. Default: nothing is recorded.
 	Record forestall.Duration `json:"record,omitempty"`
@@ -202,6 +206,9 @@ func (c Config) Check() error {
 	// systemd kills the agent after 90 s, which would prevent the lease handover.
 	if c.RouterGrace < 0 || c.RouterGrace.D() > time.Minute {
 		fault("router_grace", c.RouterGrace.String(), "use 0s to 1m")
+	}
+	if c.AccessLog != "" && !filepath.IsAbs(c.AccessLog) {
+		fault("access_log", c.AccessLog, "use an absolute path, such as /var/log/forestall-access.log")
 	}
 	c.checkMonitoring(fault)
 	allow.Lists(c.Allow).Check(fault)

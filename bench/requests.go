@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
@@ -32,7 +33,14 @@ func httpOrigin(ctx context.Context, _ *bench, args []string) error {
 		return errors.New("usage: bench http-origin HOST:PORT")
 	}
 	body := make([]byte, 100)
-	server := &http.Server{Addr: args[0], Protocols: httpVersions(true, true), Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+	server := &http.Server{Addr: args[0], Protocols: httpVersions(true, true), Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/events" {
+			w.Header().Set("Content-Type", "text/event-stream")
+			_, _ = io.WriteString(w, "data: 1\n\n")
+			_ = http.NewResponseController(w).Flush()
+			<-r.Context().Done()
+			return
+		}
 		_, _ = w.Write(body) // the client reports errors
 	})}
 	context.AfterFunc(ctx, func() { _ = server.Close() })
@@ -42,11 +50,12 @@ func httpOrigin(ctx context.Context, _ *bench, args []string) error {
 	return nil
 }
 
-// requests compares the HTTP requests per CPU second of the router and of HAProxy.
+// requests compares the HTTP requests per CPU second of the router, HAProxy and Caddy, and measures the router's memory per stream.
 func requests(ctx context.Context, b *bench, args []string) error {
 	turns := b.Int("turns", 5, "number of runs per proxy")
 	lasts := b.Duration("lasts", 2*time.Second, "duration of each run")
 	protocol := b.String("protocol", "http2", "http or http2")
+	streams := b.Int("streams", 5000, "idle event streams with which memory is measured, for protocol http")
 	settings := b.String("agent", "", "comma-separated settings of the router's agent, such as 'gc_percent: 400,memory_limit: 256MiB'")
 	if err := b.parse(args); err != nil {
 		return err
@@ -58,7 +67,7 @@ func requests(ctx context.Context, b *bench, args []string) error {
 	defer func() { _ = os.RemoveAll(dir) }()
 	more := map[string]string{"e1": strings.ReplaceAll(*settings, ",", "\n") + "\n"}
 	return b.with(ctx, localcluster.Config{Dir: dir, More: more, Agents: map[string]string{"e1": "east", "e2": "east", "w1": "west"}}, func(c *localcluster.Cluster) error {
-		at, err := local.Ports(2)
+		at, err := local.Ports(3)
 		if err != nil {
 			return err
 		}
@@ -72,15 +81,25 @@ func requests(ctx context.Context, b *bench, args []string) error {
 			return err
 		}
 		defer proxy.Stop(time.Second)
-		if err := local.Until(ctx, 30*time.Second, "HAProxy to serve", func(ctx context.Context) (bool, error) {
-			n, err := requestFor(ctx, at[1], multiplexed, 10*time.Millisecond)
-			return n > 0, err
-		}); err != nil {
+		other, err := startCaddy(dir, at[2], ends, multiplexed)
+		if err != nil {
 			return err
+		}
+		defer other.Stop(time.Second)
+		ways := []*proxyPath{
+			{name: "router", address: at[0], pid: c.Agents["e1"].PID()}, {name: "HAProxy", address: at[1], pid: proxy.PID()}, {name: "Caddy", address: at[2], pid: other.PID()},
+		}
+		for _, w := range ways {
+			if err := local.Until(ctx, 30*time.Second, w.name+" to serve", func(ctx context.Context) (bool, error) {
+				n, err := requestFor(ctx, w.address, multiplexed, 10*time.Millisecond)
+				return n > 0, err
+			}); err != nil {
+				return err
+			}
 		}
 		rates, results := map[string][]float64{}, figures{"protocol": *protocol}
 		for range *turns {
-			for _, w := range []*proxyPath{{name: "router", address: at[0], pid: c.Agents["e1"].PID()}, {name: "HAProxy", address: at[1], pid: proxy.PID()}} {
+			for _, w := range ways {
 				before := w.cpu()
 				n, err := requestFor(ctx, w.address, multiplexed, *lasts)
 				if err != nil {
@@ -88,6 +107,11 @@ func requests(ctx context.Context, b *bench, args []string) error {
 				}
 				rates[w.name] = append(rates[w.name], float64(n)/(w.cpu()-before).Seconds())
 				results[w.name+"_requests_per_cpu_second"] = int(median(rates[w.name]))
+			}
+		}
+		if *streams > 0 && !multiplexed {
+			if results["router_bytes_per_stream"], err = ways[0].bytesPerStream(ctx, *streams); err != nil {
+				return err
 			}
 		}
 		return b.print("requests", results)
@@ -103,10 +127,32 @@ func httpHAProxy(dir, address string, ends []*forestallpb.Resource, multiplexed 
 		config += fmt.Sprintln(" server", e.GetId(), e.GetAddress())
 	}
 	file := filepath.Join(dir, "haproxy.cfg")
-	if err := os.WriteFile(file, []byte("global\n maxconn 1000\n"+config), 0o600); err != nil {
+	if err := os.WriteFile(file, []byte("global\n maxconn 8000\n"+config), 0o600); err != nil {
 		return nil, err
 	}
 	return startHAProxy(file)
+}
+
+func startCaddy(dir, address string, ends []*forestallpb.Resource, multiplexed bool) (*local.Process, error) {
+	program, err := exec.LookPath("caddy")
+	if err != nil {
+		return nil, fmt.Errorf("%w: make bench-routing installs it", err)
+	}
+	scheme, upstreams := " http://", ""
+	if multiplexed {
+		scheme = " h2c://"
+	}
+	for _, e := range ends {
+		upstreams += scheme + e.GetAddress()
+	}
+	host, port, _ := strings.Cut(address, ":")
+	file := filepath.Join(dir, "Caddyfile")
+	config := "{\n admin off\n auto_https off\n servers {\n  protocols h1 h2 h2c\n }\n}\n:%s {\n bind %s\n reverse_proxy%s\n}\n"
+	if err := os.WriteFile(file, fmt.Appendf(nil, config, port, host, upstreams), 0o600); err != nil {
+		return nil, err
+	}
+	p := &local.Process{Name: "caddy", Args: []string{"env", "HOME=" + dir, program, "run", "--config", file}, Log: filepath.Join(dir, "caddy.log")}
+	return p, p.Start()
 }
 
 // requestFor keeps 32 requests in flight for the given time, and returns how many were served.

@@ -151,7 +151,8 @@ type Resource struct {
 	// Diverged is true if its data is from before a restore. It cannot be promoted until it has
 	// rejoined as a standby.
 	Diverged bool `json:"diverged,omitempty"`
-	// Stopped is true if it was stopped because of GroupSpec.Stopped. It keeps its role.
+	// Stopped is true if it was stopped because of GroupSpec.Stopped. It keeps its role. In quarantine, it
+	// also marks an instance that a rollout has replaced.
 	Stopped bool `json:"stopped,omitempty"`
 	// Revision is the process configuration that it runs; see Revisions.
 	Revision int `json:"revision,omitempty"`

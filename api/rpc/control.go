@@ -239,6 +239,18 @@ func allRouters(live Live, spec forestall.GroupSpec) map[forestall.NodeID]forest
 	return live.Routers(spec.ID)
 }
 
+// currentChecks returns the checks of the step that is running, or else the stored ones.
+func currentChecks(live Live, o forestall.Operation) []forestall.CanaryCheck {
+	if l, ok := live.(interface {
+		Checks(forestall.OperationID) []forestall.CanaryCheck
+	}); ok && !o.State.Final() {
+		if checks := l.Checks(o.ID); len(checks) > 0 {
+			return checks
+		}
+	}
+	return o.Checks
+}
+
 // offeredBy returns the connected nodes whose router serves the group's current route.
 func offeredBy(live Live, g forestall.Group) []string {
 	var out []string
@@ -430,6 +442,7 @@ func (p *controlPlane) GetOperation(ctx context.Context, r *forestallpb.GetOpera
 		return nil, unknown("operation", r.GetId())
 	}
 	out := &forestallpb.GetOperationResponse{Waiting: p.backend.Live().Waiting(o.ID)}
+	o.Checks = currentChecks(p.backend.Live(), o)
 	if out.Operation, err = convert.Message(o, &forestallpb.Operation{}); err != nil {
 		return nil, err
 	}

@@ -30,11 +30,11 @@ import (
 	"github.com/forestall/forestall/agent"
 	"github.com/forestall/forestall/agent/guardian"
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/cmd/agent/internal/standin"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/process"
 	"github.com/forestall/forestall/internal/logqueue"
 	"github.com/forestall/forestall/internal/net/snmp"
-	"github.com/forestall/forestall/internal/net/tlsx"
 	"github.com/forestall/forestall/internal/spec/conf"
 	"github.com/forestall/forestall/internal/version"
 	"github.com/forestall/forestall/probes/http"
@@ -72,6 +72,7 @@ var subcommands = map[string]func(ctx context.Context, args []string) error{
 	"join":             joinCluster,
 	"guardian":         runGuardian,
 	"lease-holder":     runLeaseHolder,
+	"router-stand-in":  runStandIn,
 	"hold-leases":      holdLeases,
 	"guardian-mate":    runBackupGuardian,
 	"exec-with-limits": func(_ context.Context, args []string) error { return process.ExecWithLimits(args) },
@@ -228,35 +229,41 @@ func serve(ctx context.Context, cfg agent.Config, o options, level *slog.LevelVa
 	}
 	snmp.Shared.StoreIn(filepath.Join(cfg.DataDir, "interfaces"), log)
 	keepMemoryHeadroom(ctx, int64(cfg.MemoryLimit))
-	issued := tlsx.WorkloadIn(cfg.DataDir)
+	var own standin.Router
+	if err := own.Inherit(controlDir(cfg.DataDir)); err != nil {
+		log.Warn("cannot take over the listeners of the last agent", "err", err)
+	}
 	var router atomic.Pointer[proxy.Proxy]
+	var handsOver atomic.Pointer[standin.Router]
 	defer router.Store(nil) // an agent that has failed has no clients to wait for
-	return agent.Run(withRouterGrace(ctx, cfg.RouterGrace.D(), &router, log), cfg, agent.Parts{
+	defer handsOver.Store(nil)
+	return agent.Run(withHandover(withRouterGrace(ctx, cfg.RouterGrace.D(), &router, log), cfg, &handsOver, log), cfg, agent.Parts{
 		Drivers: newDrivers(cfg, log),
 		Probes:  allProbes(),
 		Ask:     http.Ask,
 		Router: func(file string, epochValid func(forestall.GroupID, uint64) bool, advise func(forestall.Route) routing.Advice) (agent.Router, error) {
-			own, err := proxy.New(proxy.Config{
-				Node: cfg.Node, File: file, Authority: epochValid, Advise: advise, CertFile: issued.PairFile(), CAFile: issued.CAFile(),
-				Addresses: cfg.Addresses(), PermitFile: cfg.PermitFile, Log: log, Metrics: metrics,
-			})
-			if err != nil {
+			settings := routerConfig(cfg, log)
+			settings.File, settings.Authority, settings.Advise, settings.Metrics = file, epochValid, advise, metrics
+			if err := own.Open(settings); err != nil {
 				return nil, err
 			}
-			router.Store(own)
-			return append(agent.Routers{own}, integrations(cfg, own.Routes(), epochValid, log, metrics)...), nil
+			router.Store(own.Proxy)
+			handsOver.Store(&own)
+			return append(agent.Routers{&own}, integrations(cfg, own.Routes(), epochValid, log, metrics)...), nil
 		},
 		ReadRouter: func(epochValid func(forestall.GroupID, uint64) bool) (agent.ReadRouter, error) {
-			return proxy.New(proxy.Config{
-				ReadOnly: true, Node: cfg.Node, Authority: epochValid, CertFile: issued.PairFile(), CAFile: issued.CAFile(),
-				Addresses: cfg.Addresses(), PermitFile: cfg.PermitFile, Log: log.With("listener", "read_only"),
-			})
+			settings := routerConfig(cfg, log.With("listener", "read_only"))
+			settings.ReadOnly, settings.Authority, settings.Listen = true, epochValid, own.Listeners.Listen
+			return proxy.New(settings)
 		},
 		Guardian:    guardianProcess(self, cfg, log),
 		LeaseHolder: []string{"/proc/self/exe", "lease-holder", filepath.Join(cfg.DataDir, "guardian")}, // this release, even after an upgrade
 		Layout:      drivers.Layout, Log: log, Level: level, Metrics: metrics, Reload: reload,
 		Shutdowns: func(ctx context.Context, handle func(agent.Shutdown) error) error {
-			return acceptShutdowns(ctx, cfg.DataDir, handle, log)
+			return acceptShutdowns(ctx, cfg.DataDir, func(s agent.Shutdown) error {
+				handsOver.Store(nil) // the host goes down, so its clients should go elsewhere
+				return handle(s)
+			}, log)
 		},
 	})
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/net/listeners"
 	"github.com/forestall/forestall/internal/net/netallow"
 	"github.com/forestall/forestall/routing/internal/lastaddr"
 )
@@ -82,7 +83,7 @@ func (p *Proxy) listen(ctx context.Context, address string) (net.Listener, error
 
 // newDialer returns the default of Config.Dial.
 func newDialer() *lastaddr.Dialer {
-	const keepAlive = keepAliveSeconds * time.Second
+	const keepAlive = listeners.KeepAliveSeconds * time.Second
 	return &lastaddr.Dialer{
 		LookUp: func(ctx context.Context, host string) ([]netip.Addr, error) {
 			return net.DefaultResolver.LookupNetIP(ctx, "ip", host)

@@ -2,7 +2,6 @@ package proxy
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"io"
 	"net"
@@ -61,7 +60,7 @@ func (x *exchange) sendHTTP1() error {
 	if !r.rt.join(x.ctx, x.link) {
 		return net.ErrClosed
 	}
-	x.unwatch = context.AfterFunc(x.ctx, x.halt)
+	x.unwatch = r.conn.closeWith(x.ctx, c)
 	sent, carried := time.Now(), x.writeRequest()
 	err := c.AwaitResponse()
 	if err == nil {

@@ -31,8 +31,6 @@ var errBadBody = errors.New("the request's body is malformed or incomplete")
 type http1Client struct {
 	*http1.Conn
 	conn    *httpClientConn
-	ctx     context.Context
-	leave   context.CancelCauseFunc
 	closing atomic.Bool // the current request is the last
 
 	req      *request
@@ -53,7 +51,6 @@ type http1Client struct {
 // serveHTTP1 handles a client until its connection is closed.
 func (v *httpClientConn) serveHTTP1(conn *http1.Conn) {
 	c := &http1Client{Conn: conn, conn: v}
-	c.ctx, c.leave = v.lifetime, v.end
 	stop := context.AfterFunc(v.port.serving, func() { _ = v.Close() })
 	if c.awaitFirstRequest() {
 		for c.serveRequest() {
@@ -63,7 +60,7 @@ func (v *httpClientConn) serveHTTP1(conn *http1.Conn) {
 		}
 	}
 	_ = c.Close()
-	c.leave(nil)
+	c.conn.end(nil)
 	stop()
 }
 
@@ -74,7 +71,7 @@ func (c *http1Client) awaitFirstRequest() bool {
 // serveRequest reports whether the connection can carry another request.
 func (c *http1Client) serveRequest() bool {
 	in, err := c.ReadRequest(headersMax, headerTimeout)
-	r := &request{Request: in, ctx: c.ctx, conn: c.conn, client: c}
+	r := &request{Request: in, ctx: c.conn.lifetime, conn: c.conn, client: c}
 	c.informing.Lock()
 	c.req, c.begun, c.continued, c.finished = r, false, false, false
 	c.informing.Unlock()
@@ -97,7 +94,7 @@ func (c *http1Client) rejectInvalid(err error) {
 
 func (c *http1Client) endRequest() (reusable bool) {
 	r := c.req
-	if !c.begun && errors.Is(context.Cause(c.ctx), errBadBody) {
+	if !c.begun && errors.Is(context.Cause(c.conn.lifetime), errBadBody) {
 		r.closeConn = true
 		r.reject(http.StatusBadRequest, errBadBody.Error())
 	}
@@ -159,7 +156,7 @@ func (b *http1Body) Read(p []byte) (int, error) {
 	if err == io.EOF {
 		b.client.beginWatch()
 	} else if err != nil {
-		b.client.leave(errBadBody)
+		b.client.conn.end(errBadBody)
 	}
 	return n, err
 }
@@ -186,7 +183,7 @@ func (c *http1Client) watch() {
 	c.watchable, c.watching = false, done
 	c.mu.Unlock()
 	if c.Await() != nil {
-		c.leave(errClientGone)
+		c.conn.end(errClientGone)
 	}
 	close(done)
 }
@@ -291,7 +288,7 @@ func (c *http1Client) tunnel(x *exchange) outcome {
 		if pipe(backend.Conn, c.Conn, func(n int) { x.e.bytes.Add(uint64(n)) }) == nil {
 			closeWrite(backend.Conn)
 		} else {
-			c.leave(errClientGone)
+			c.conn.end(errClientGone)
 			x.halt()
 		}
 	}()

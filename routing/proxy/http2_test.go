@@ -14,6 +14,7 @@ import (
 	"golang.org/x/net/http2"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/net/listeners"
 )
 
 func onlyHTTP(major int) *http.Protocols {
@@ -93,7 +94,7 @@ func (l publicListener) Addr() net.Addr { return &net.UnixAddr{Name: l.Listener.
 
 func TestQuiesceSendsGoAwayAndLetsStreamsFinish(t *testing.T) {
 	p := run(t, Config{Listen: func(address string) (net.Listener, error) {
-		l, err := listenTCP(address)
+		l, err := listeners.TCP(address)
 		return publicListener{l}, err
 	}})
 	address := apply(t, p, rpcRoute(forestall.ProtocolHTTP, serveRPC(t, "a")))

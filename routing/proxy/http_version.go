@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/netip"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/forestall/forestall/routing/internal/http1"
@@ -62,7 +63,27 @@ type httpClientConn struct {
 	start    preface
 	peer     string          // the IP address in start.peer
 	lifetime context.Context // ends when the client has left
-	end      context.CancelCauseFunc
+	cancel   context.CancelCauseFunc
+	backend  atomic.Pointer[backendConn] // is closed at the end of lifetime; may be nil
+}
+
+// end ends the lifetime.
+func (v *httpClientConn) end(cause error) {
+	v.cancel(cause)
+	if c := v.backend.Swap(nil); c != nil {
+		c.halt()
+	}
+}
+
+// closeWith is like context.AfterFunc(ctx, c.halt). It needs far less memory for an ordinary HTTP/1 request.
+func (v *httpClientConn) closeWith(ctx context.Context, c *backendConn) (stop func() bool) {
+	if ctx != v.lifetime {
+		return context.AfterFunc(ctx, c.halt)
+	}
+	if v.backend.Store(c); ctx.Err() != nil {
+		v.end(nil)
+	}
+	return func() bool { return v.backend.CompareAndSwap(c, nil) }
 }
 
 func (v *httpClientConn) CloseWrite() error { closeWrite(v.Conn); return nil }
@@ -83,7 +104,7 @@ func (v *httpClientConn) addressText(a netip.Addr) string {
 // does not begin with HTTP/2 is relayed if relayOthers is set.
 func (pt *port) serveHTTP(ctx context.Context, c net.Conn, own *slot, start *preface, relayOthers bool) {
 	v := &httpClientConn{prefixed: prefixed{c, start.unread}, port: pt, slot: own, start: *start, peer: start.peer.Source.Addr().String()}
-	v.lifetime, v.end = context.WithCancelCause(context.Background())
+	v.lifetime, v.cancel = context.WithCancelCause(context.Background())
 	client, multiplexed, err := net.Conn(v), false, error(nil)
 	if start.encrypted {
 		secure := terminate(v, pt.certificate, "h2", "http/1.1")

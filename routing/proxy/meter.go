@@ -25,6 +25,8 @@ type meter struct {
 	expected
 	open    bool      // the request has no outcome yet
 	streams bool      // the two sides do not take turns, as in a WebSocket
+	sawHTTP bool      // a relayed connection has carried an HTTP/1 request
+	began   time.Time // of the request
 	asked   time.Time // when the request was sent; zero once its response has begun
 	quiet   time.Time // since when the router waits for the endpoint; zero while it waits for the client
 	heard   time.Time // when the endpoint last sent data
@@ -57,7 +59,7 @@ func (rt *route) newMeter(l *link) *meter {
 
 // begin records that a request is being sent.
 func (m *meter) begin(e expected, now time.Time) {
-	m.expected, m.open, m.asked, m.quiet, m.waited, m.longest = e, true, now, now, 0, 0
+	m.expected, m.open, m.began, m.asked, m.quiet, m.waited, m.longest = e, true, now, now, now, 0, 0
 	if m.weighs && m.request == nil {
 		m.request = m.requests.Begin(now.Add(-m.offset))
 	}

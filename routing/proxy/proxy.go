@@ -34,6 +34,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/internal/file/durable"
+	"github.com/forestall/forestall/internal/net/listeners"
 	"github.com/forestall/forestall/internal/net/netallow"
 	"github.com/forestall/forestall/routing"
 	"github.com/forestall/forestall/routing/internal/accesslog"
@@ -129,7 +130,7 @@ func New(cfg Config) (*Proxy, error) {
 		cfg.MaxConns = defaultMaxConns()
 	}
 	if cfg.Listen == nil {
-		cfg.Listen = listenTCP
+		cfg.Listen = listeners.TCP
 	}
 	var names *lastaddr.Dialer
 	if cfg.Dial == nil {

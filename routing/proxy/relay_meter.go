@@ -37,6 +37,7 @@ func (m *relayMeter) onRequest(chunk []byte) {
 		default:
 			e := expectedFor(chunk)
 			m.begin(e, now)
+			m.sawHTTP = m.sawHTTP || e.due
 			m.open = e.due || m.heard.IsZero() // in another protocol, the client may not expect a response
 		}
 	})
@@ -64,6 +65,9 @@ func (m *relayMeter) onResponse(chunk []byte) {
 			m.begin(expected{kind: greeting}, m.connected)
 		}
 		m.responded(asked && !m.timed, now)
+		if asked && !m.timed && status == 0 {
+			m.durations.Add(m.waited - m.rtt)
+		}
 		m.timed, m.streams = m.timed || asked, m.streams || status == 101
 		switch {
 		case status >= 200 || status == 101:

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"google.golang.org/grpc/test/bufconn"
+
+	"github.com/forestall/forestall/internal/net/listeners"
 )
 
 func TestShutdownWaitsForConnectionThatIsStillDialling(t *testing.T) {
@@ -63,7 +65,7 @@ func (l slowListener) Accept() (net.Conn, error) {
 
 func TestShutdownServesConnectionThatIsNotAcceptedYet(t *testing.T) {
 	p, err := New(Config{Log: slog.New(slog.DiscardHandler), Listen: func(address string) (net.Listener, error) {
-		l, err := listenTCP(address)
+		l, err := listeners.TCP(address)
 		if err != nil {
 			return nil, err
 		}

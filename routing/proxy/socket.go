@@ -1,35 +1,11 @@
 package proxy
 
 import (
-	"context"
-	"errors"
 	"net"
 	"syscall"
 
 	"golang.org/x/sys/unix"
 )
-
-// keepAliveSeconds is both the idle time before TCP keep-alive probes and their interval.
-const keepAliveSeconds = 15
-
-// listenTCP sets the keep-alive options once on the listener. Accepted sockets inherit
-// them, which saves four system calls per connection. Multipath TCP is off, because its
-// fallback to TCP slows down every handshake.
-func listenTCP(address string) (net.Listener, error) {
-	config := net.ListenConfig{KeepAlive: -1, Control: func(_, _ string, c syscall.RawConn) error {
-		var failed error
-		err := c.Control(func(fd uintptr) {
-			failed = errors.Join(
-				unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_KEEPALIVE, 1),
-				unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_KEEPIDLE, keepAliveSeconds),
-				unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_KEEPINTVL, keepAliveSeconds),
-			)
-		})
-		return errors.Join(err, failed)
-	}}
-	config.SetMultipathTCP(false)
-	return config.Listen(context.Background(), "tcp", address)
-}
 
 // hasQueuedConnection reports whether l is a socket with a connection that was not accepted yet.
 func hasQueuedConnection(l net.Listener) bool {

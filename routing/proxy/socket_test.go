@@ -5,10 +5,12 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/forestall/forestall/internal/net/listeners"
 )
 
 func TestAcceptedSocketsInheritKeepAlive(t *testing.T) {
-	l, err := listenTCP("127.0.0.1:0")
+	l, err := listeners.TCP("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -30,7 +32,7 @@ func TestAcceptedSocketsInheritKeepAlive(t *testing.T) {
 	defer f.Close()
 	on, _ := unix.GetsockoptInt(int(f.Fd()), unix.SOL_SOCKET, unix.SO_KEEPALIVE)
 	idle, _ := unix.GetsockoptInt(int(f.Fd()), unix.IPPROTO_TCP, unix.TCP_KEEPIDLE)
-	if on != 1 || idle != keepAliveSeconds {
+	if on != 1 || idle != listeners.KeepAliveSeconds {
 		t.Errorf("keep-alive %d after %d s", on, idle)
 	}
 }

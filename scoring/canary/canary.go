@@ -34,6 +34,7 @@ type Limits struct {
 	Effect      float64 // smallest relevant effect size (Cliff's delta), in [0, 1]
 	Errors      float64 // smallest relevant increase in error rate
 	Beside      string  // phrase that identifies the baseline in messages
+	Others      int     // checks outside the Trial, which have their share of FalseAlarms
 }
 
 // Default returns the limits used for rollouts. Romano et al. (Florida Association of
@@ -326,6 +327,7 @@ func (t *Trial) More() {
 type metric interface {
 	result(l Limits, alarm float64) forestall.Judgement
 	why(l Limits, alarm float64) string // empty for an optional metric without data
+	sides() (name, base, canary string)
 }
 
 // metrics returns all comparisons, and each one's share of the false-positive rate.
@@ -337,7 +339,7 @@ func (t *Trial) metrics(l Limits) ([]metric, float64) {
 	for _, c := range t.Errors {
 		all = append(all, c)
 	}
-	return all, l.FalseAlarms / float64(max(len(all), 1))
+	return all, l.FalseAlarms / float64(max(len(all)+l.Others, 1))
 }
 
 // Result returns the worst result of any metric, or inconclusive if there is none.

@@ -9,8 +9,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/traffic"
 )
 
 var rollouts = flag.Int("rollouts", 100, "number of simulated rollouts per scenario")
@@ -29,6 +31,7 @@ var steps = []float64{0.05, 0.25, 0.5}
 type second struct {
 	took  []float64 // seconds
 	count Count
+	scale float64 // of all latencies
 }
 
 // scenario describes a simulated rollout: the baseline's latency, the canary's slowdown, and
@@ -104,6 +107,9 @@ type simulatedRollout struct {
 	at   int
 	load float64
 	slow [2]bool // each side, in a burst
+
+	routers   *rand.Rand // for what only Forestall measures
+	latencies []float64  // drawn in advance, for speed
 }
 
 // burst returns the current slowdown of a host that is slow for 5 s about every 50 s.
@@ -121,7 +127,7 @@ func (p *simulatedRollout) burst(side int) float64 {
 // share of the requests.
 func (p *simulatedRollout) second(share float64) (base, canary second) {
 	side := func(n int, slower, errors float64) second {
-		s := second{count: Count{uint64(n), failing(p.r, n, 0.001+errors)}}
+		s := second{count: Count{uint64(n), failing(p.r, n, 0.001+errors)}, scale: p.load * slower}
 		for range probes {
 			s.took = append(s.took, p.takes(p.r)*p.load*slower)
 		}
@@ -139,6 +145,16 @@ func (p *simulatedRollout) second(share float64) (base, canary second) {
 	p.at++
 	n := int(requests * share)
 	return side(requests-n, old*p.burst(0), 0), side(n, young*slower*p.burst(1), errors)
+}
+
+// clients returns what the routers report of a second. One request in fifty gets a 4xx.
+func (p *simulatedRollout) clients(s second) traffic.Counts {
+	n := int(s.count.Total)
+	c := traffic.Counts{Total: s.count.Total, Errors: s.count.Failed, Served: s.count.Total - s.count.Failed, Rejected: failing(p.routers, n, 0.02)}
+	for _, took := range p.latencies[p.routers.IntN(len(p.latencies)-n):][:n] {
+		c.Durations.Add(time.Duration(took * s.scale * 1e9))
+	}
+	return c
 }
 
 // step returns the stepLasts seconds of one rollout step.
@@ -161,14 +177,18 @@ var methods = []method{{"Forestall", ours}, {"Kayenta", kayenta}, {"Flagger", fl
 // ours is Forestall's canary analysis, as server/operation runs it: a step continues until it
 // passes, and an inconclusive step is rolled back after twice its duration plus a minute.
 func ours(p *simulatedRollout) bool {
-	t := Trial{Points: []*Points{{Metric: Metric{Name: "an answer takes", Least: 30}}}, Errors: []*Errors{{Name: "requests", Least: 30}}}
+	t := Trial{Points: []*Points{{Metric: Metric{Name: "an answer takes", Least: 30}}}}
+	clients, limits := traffic.Comparison{MaxErrors: 0.01, Release: true}, Default()
+	limits.Others = 1
 	for _, share := range steps {
 		t.More()
+		clients.NextStep()
 		for lasted := 1; ; lasted++ {
 			base, canary := p.second(share)
 			t.Points[0].Add(base.took, canary.took)
-			t.Errors[0].Add(base.count, canary.count)
-			v := t.Result(Default())
+			others := p.clients(base)
+			clients.Add(traffic.Sample{At: time.Unix(int64(p.at), 0), Canary: p.clients(canary), Others: others, Peers: others, HasPeers: true})
+			v := min(t.Result(limits), clients.Result())
 			if v == forestall.Fail || v == forestall.Inconclusive && lasted > 2*stepLasts+60 {
 				return true
 			}
@@ -301,9 +321,13 @@ func TestCompareCanaryAnalysisMethods(t *testing.T) {
 			t.Run(w.name, func(t *testing.T) {
 				t.Parallel()
 				taken := make([][]int, len(methods))
+				routers, latencies := rand.New(rand.NewPCG(uint64(i), 1<<32)), make([]float64, 1<<15)
+				for k := range latencies {
+					latencies[k] = w.takes(routers)
+				}
 				for n := range *rollouts {
 					for m := range methods {
-						p := &simulatedRollout{scenario: w, r: rand.New(rand.NewPCG(uint64(i), uint64(n))), load: 1}
+						p := &simulatedRollout{scenario: w, r: rand.New(rand.NewPCG(uint64(i), uint64(n))), load: 1, routers: routers, latencies: latencies}
 						if methods[m].judge(p) {
 							taken[m] = append(taken[m], p.at)
 						}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/traffic"
 	"github.com/forestall/forestall/server/scheduler"
 )
 
@@ -33,37 +34,27 @@ type clients struct {
 	rejectedAt              time.Time // when those errors reached rejectCount and rejectSpan
 }
 
-// noteClients compares a router's counters with its previous report.
-func (s *Store) noteClients(node forestall.NodeID, st forestall.RouterStatus, at time.Time) {
-	last, reported := s.routers[st.Group][node]
-	if !reported {
-		if r := s.node(node).unusedRoute(st.Group); r != nil {
-			last = unusedStatus(r)
-		}
-	}
+// noteClients records the traffic since a router's previous report as evidence about its endpoints.
+func (s *Store) noteClients(node forestall.NodeID, st *forestall.RouterStatus, since traffic.Group, at time.Time) {
 	for _, e := range st.Endpoints {
 		r := s.resources[e.Resource]
-		i := slices.IndexFunc(last.Endpoints, func(b forestall.EndpointStatus) bool { return b.Resource == e.Resource })
-		if r == nil || i < 0 {
+		if r == nil {
 			continue
 		}
-		before, metered := last.Endpoints[i], r.metered || r.holdsData && countsOpenConnections(&st, &e)
+		more, metered := since.Resources[e.Resource], r.metered || r.holdsData && countsOpenConnections(st, &e)
 		switch {
-		case e.Failed > before.Failed && e.Served <= before.Served: // Failed includes timeouts, such as those of long polls
+		case more.Failed > 0 && more.Served == 0: // Failed includes timeouts, such as those of long polls
 			r.clients.failedAt = at
 		case slices.Contains(r.failingFrom, node): // its open connections may hang
-		case e.Bytes > before.Bytes, e.Total > before.Total, e.Served > before.Served:
+		case more.Bytes > 0, more.Total > 0, more.Served > 0:
 			r.clients.activeAt = at
 		case e.Open > 0 && !metered && (e.Served == 0 || e.LongestWait > 0): // an idle HTTP connection does not count, because its client may be cut off
 			r.clients.activeAt = at
 		}
-		if node != r.owner && e.Total > before.Total {
+		if node != r.owner && more.Total > 0 {
 			r.clients.dialedRemoteAt = at.Add(-reportInterval)
 		}
-		r.clients.noteResponses(before, e, node != r.owner, at)
-		if reported { // a new leader must not count the whole life of a router
-			r.noteRates(before, e, at)
-		}
+		r.clients.noteResponses(more, e, node != r.owner, at)
 	}
 }
 
@@ -73,20 +64,20 @@ func countsOpenConnections(st *forestall.RouterStatus, e *forestall.EndpointStat
 	return len(st.Unchecked) == 0 && e.Latency != forestall.LatencyCounts{}
 }
 
-func (c *clients) noteResponses(before, e forestall.EndpointStatus, remote bool, at time.Time) {
-	if e.Errors > before.Errors {
+func (c *clients) noteResponses(more traffic.Counts, e forestall.EndpointStatus, remote bool, at time.Time) {
+	if more.Errors > 0 {
 		if c.errors == 0 || at.Sub(c.lastError) > clientMemory {
 			c.errors, c.firstErrorAt, c.rejectedAt = 0, at, time.Time{}
 		}
-		c.errors, c.lastError = c.errors+e.Errors-before.Errors, at
+		c.errors, c.lastError = c.errors+more.Errors, at
 	}
 	switch {
-	case e.Served > before.Served:
+	case more.Served > 0:
 		c.errors, c.rejectedAt, c.servedAt = 0, time.Time{}, at.Add(-reportInterval)
 		if remote {
 			c.servedRemoteAt = c.servedAt
 		}
-	case e.Served == 0 && e.Total > e.Errors+e.Failed+uint64(max(e.Open, 0)): // an earlier release's router, which does not count served requests
+	case e.Served == 0 && e.Total > e.Errors+e.Failed+e.Abandoned+uint64(max(e.Open, 0)): // an earlier release's router, which does not count served requests
 		c.errors, c.rejectedAt = 0, time.Time{}
 	case c.rejectedAt.IsZero() && c.errors >= rejectCount && c.lastError.Sub(c.firstErrorAt) >= rejectSpan:
 		c.rejectedAt = at

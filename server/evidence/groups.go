@@ -164,7 +164,7 @@ func (s *Store) dropGroup(id forestall.GroupID) {
 	delete(s.falsePositives, id)
 	delete(s.repeats, id)
 	delete(s.routers, id)
-	delete(s.trafficAt, id)
+	delete(s.traffic, id)
 }
 
 // publish replaces the score gauges of some groups. shadow is keyed by group and model.

@@ -4,13 +4,14 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/traffic"
 )
 
 const (
 	// rateSamples is the number of calls of TakeTraffic over which rates are averaged, because the routers
 	// do not report in step with them.
 	rateSamples = 5
-	// ratesKeptFor is how long a resource without clients still has a rate of zero.
+	// ratesKeptFor is how long a group without clients still has a rate of zero.
 	ratesKeptFor = 15 * time.Minute
 )
 
@@ -20,35 +21,20 @@ type Traffic struct {
 	Group            forestall.GroupID
 	Requests, Errors float64       // per second
 	Latency          time.Duration // 95th percentile, or 0 if no response was timed
+	// Unanswered is a part of Errors, and Rejected the rate of 4xx responses.
+	Unanswered, Rejected float64
+	Stalled              int // open requests whose data is overdue
 }
 
-type trafficSample struct {
-	since            time.Time
-	requests, errors uint64
-	latency          forestall.LatencyCounts
-}
-
-// rates holds the latest traffic of a resource, newest first.
+// rates holds the latest readings of a group's traffic, oldest first.
 type rates struct {
-	samples [rateSamples]trafficSample
-	usedAt  time.Time
+	readings []reading
+	refused  float64 // per second
 }
 
-// noteRates counts the traffic between two reports of one router.
-func (r *resource) noteRates(before, e forestall.EndpointStatus, at time.Time) {
-	more := func(now, then uint64) uint64 { return now - min(now, then) } // the router may have restarted
-	requests, failures := more(e.Total, before.Total), more(e.Failed+e.Errors, before.Failed+before.Errors)
-	if requests+failures == 0 && e.Latency == before.Latency {
-		return
-	}
-	if r.rates == nil {
-		r.rates = &rates{samples: [rateSamples]trafficSample{{since: at.Add(-reportInterval)}}}
-	}
-	sample := &r.rates.samples[0]
-	r.rates.usedAt, sample.requests, sample.errors = at, sample.requests+requests, sample.errors+failures
-	for i, n := range e.Latency {
-		sample.latency[i] += more(n, before.Latency[i])
-	}
+type reading struct {
+	traffic.Group
+	at time.Time
 }
 
 // TakeTraffic returns the recent traffic of the resources that have had any, and begins a new sample.
@@ -56,26 +42,53 @@ func (s *Store) TakeTraffic(now time.Time) map[forestall.ResourceID]Traffic {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	all := map[forestall.ResourceID]Traffic{}
-	for id, r := range s.resources {
-		if r.rates == nil || now.Sub(r.rates.usedAt) > ratesKeptFor {
-			r.rates = nil
+	for g, t := range s.traffic {
+		r := &t.rates
+		if r.readings == nil {
+			r.readings = []reading{{at: now.Add(-reportInterval)}}
+		}
+		if now.Sub(t.usedAt) > ratesKeptFor {
+			r.readings = r.readings[len(r.readings)-1:]
+			r.readings[0].at = now
 			continue
 		}
-		var sum trafficSample
-		for _, sample := range r.rates.samples {
-			if sample.since.IsZero() {
-				break
-			}
-			sum.since, sum.requests, sum.errors = sample.since, sum.requests+sample.requests, sum.errors+sample.errors
-			for i, n := range sample.latency {
-				sum.latency[i] += n
+		totals, stalled := t.Totals(), s.stalled(g, now)
+		recent, seconds := totals.Since(r.readings[0].Group), max(reportInterval, now.Sub(r.readings[0].at)).Seconds()
+		rate := func(n uint64) float64 { return float64(n) / seconds }
+		for id := range totals.Resources {
+			c := recent.Resources[id]
+			if recent.Refused -= min(recent.Refused, c.Failed); s.resources[id] != nil { // a refusal may follow a failed connection attempt
+				all[id] = Traffic{g, rate(c.Requests()), rate(c.Lost()), c.Latency.Quantile(0.95), rate(c.Unanswered), rate(c.Rejected), stalled[id]}
 			}
 		}
-		seconds := max(reportInterval, now.Sub(sum.since)).Seconds()
-		requests := max(sum.requests, sum.errors) // a refused connection counts only as failed
-		all[id] = Traffic{s.groupOf[id], float64(requests) / seconds, float64(sum.errors) / seconds, sum.latency.Quantile(0.95)}
-		copy(r.rates.samples[1:], r.rates.samples[:])
-		r.rates.samples[0] = trafficSample{since: now}
+		r.refused, r.readings = rate(recent.Refused), append(r.readings[max(0, len(r.readings)+1-rateSamples):], reading{totals, now})
+	}
+	return all
+}
+
+// stalled counts the overdue open requests of each member of g.
+func (s *Store) stalled(g forestall.GroupID, now time.Time) map[forestall.ResourceID]int {
+	all := map[forestall.ResourceID]int{}
+	for node, st := range s.routers[g] {
+		for i := range st.Endpoints {
+			if e := &st.Endpoints[i]; e.Stalled > 0 && !s.node(node).notReporting(now) {
+				all[e.Resource] += e.Stalled
+			}
+		}
+	}
+	return all
+}
+
+// RefusalRates returns the requests per second that reached no resource, as of the last TakeTraffic. It lists
+// the groups in use.
+func (s *Store) RefusalRates(now time.Time) map[forestall.GroupID]float64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	all := map[forestall.GroupID]float64{}
+	for g, t := range s.traffic {
+		if now.Sub(t.usedAt) <= ratesKeptFor && s.groups[g] != nil {
+			all[g] = t.rates.refused
+		}
 	}
 	return all
 }

@@ -45,10 +45,10 @@ func (in *intake) updateRouters(routers []forestall.RouterStatus, cleared []fore
 		if st.Error != "" || st.ReadError != "" {
 			in.faultyRoutes[st.Group] = true
 		}
-		in.noteClients(in.from, st, in.now)
-		in.noteTraffic(in.from, st, in.now)
+		in.noteTraffic(in.from, &st, in.now)
 		in.routers[st.Group][in.from], in.sender.routes[st.Group] = st, true
 	}
+	in.sender.routersAt = in.now
 }
 
 // maxRoutes bounds the routes with a reported status on one node.
@@ -56,10 +56,13 @@ const maxRoutes = 1 << 15
 
 func (in *intake) clearRouter(g forestall.GroupID) {
 	delete(in.sender.routes, g)
+	if t := in.traffic[g]; t != nil {
+		t.Forget(in.from)
+	}
 	if delete(in.routers[g], in.from); len(in.routers[g]) == 0 {
 		delete(in.routers, g)
 		if in.groups[g] == nil {
-			delete(in.trafficAt, g)
+			delete(in.traffic, g)
 		}
 	}
 }
@@ -90,7 +93,7 @@ func (s *Store) RouteFaults(now time.Time) []forestall.RouteFault {
 	for g := range s.faultyRoutes {
 		faulty := false
 		for n, st := range s.routers[g] {
-			fault := forestall.RouteFault{Group: g, Node: n, Error: cmp.Or(st.Error, st.ReadError)}
+			fault := forestall.RouteFault{Group: g, Node: n, Error: cmp.Or(st.Error, st.ReadError, s.limitFault(g, n, now))}
 			faulty = faulty || fault.Error != ""
 			if connected, _ := s.node(n).reporting(now); connected && fault.Error != "" {
 				out = append(out, fault)

@@ -67,7 +67,8 @@ type Store struct {
 	groupOf        map[forestall.ResourceID]forestall.GroupID
 	urgent         map[forestall.GroupID]bool
 	faultyRoutes   map[forestall.GroupID]bool // a router has reported an error, and may still have it
-	trafficAt      map[forestall.GroupID]time.Time
+	traffic        map[forestall.GroupID]*groupTraffic
+	checks         map[forestall.OperationID][]forestall.CanaryCheck
 	routers        map[forestall.GroupID]map[forestall.NodeID]forestall.RouterStatus
 	tasks          map[forestall.TaskID]task
 	taskOrder      []forestall.TaskID // oldest first
@@ -109,6 +110,7 @@ type node struct {
 	fenceUsable            bool
 	watchdog               Watchdog
 	routes                 map[forestall.GroupID]bool // those with a status in Store.routers
+	routersAt              time.Time                  // of the last report on its routes
 	applied                AppliedRoutes              // nil if the agent reports every route
 	stream                 uint64                     // number of the Stream that set routes and applied
 }
@@ -141,9 +143,8 @@ type resource struct {
 	wrongAt      time.Time // the same, with a wrong response
 	errorsSince  time.Time // see scheduler.Observation
 	clients      clients
-	rates        *rates // nil without recent traffic
-	diverted     bool   // as of the last view: routers should send its new requests elsewhere
-	works        bool   // as of the last view: it could take requests
+	diverted     bool // as of the last view: routers should send its new requests elsewhere
+	works        bool // as of the last view: it could take requests
 	failingSince time.Time
 	report       consolidate.Report
 	shown        forestall.FailureScore // the last score that had fresh evidence, for display
@@ -241,7 +242,7 @@ func (s *Store) clear() {
 	s.groups, s.groupOf = map[forestall.GroupID]*group{}, map[forestall.ResourceID]forestall.GroupID{}
 	s.urgent = map[forestall.GroupID]bool{}
 	s.faultyRoutes = map[forestall.GroupID]bool{}
-	s.trafficAt = map[forestall.GroupID]time.Time{}
+	s.traffic, s.checks = map[forestall.GroupID]*groupTraffic{}, map[forestall.OperationID][]forestall.CanaryCheck{}
 	s.routers = map[forestall.GroupID]map[forestall.NodeID]forestall.RouterStatus{}
 	s.tasks = map[forestall.TaskID]task{}
 	s.taskOrder = nil

@@ -18,6 +18,22 @@ func (s *Store) SetWaiting(id forestall.OperationID, why string) {
 	s.waiting[id] = why
 }
 
+// SetChecks records the current results of an operation's canary analysis. nil deletes them.
+func (s *Store) SetChecks(id forestall.OperationID, checks []forestall.CanaryCheck) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.checks[id] = checks; checks == nil {
+		delete(s.checks, id)
+	}
+}
+
+// Checks returns what SetChecks has recorded. It must not be changed.
+func (s *Store) Checks(id forestall.OperationID) []forestall.CanaryCheck {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.checks[id]
+}
+
 // Waiting returns the reason last recorded by SetWaiting.
 func (s *Store) Waiting(id forestall.OperationID) string {
 	s.mu.Lock()

@@ -269,6 +269,8 @@ func (t *tx) command(c Command) error {
 		return t.exportGroups(c)
 	case SteerRollout:
 		return t.steerRollout(c)
+	case RecordChecks:
+		return t.recordChecks(c)
 	case NoteTraffic:
 		return t.noteTraffic(c)
 	case SetPower:

@@ -377,6 +377,8 @@ func encodeCommand(c Command) (*wire.Command, error) {
 		w.Body = &wire.Command_JudgeRemedy{JudgeRemedy: text(c)}
 	case SteerRollout:
 		w.Body = &wire.Command_SteerRollout{SteerRollout: text(c)}
+	case RecordChecks:
+		w.Body = &wire.Command_RecordChecks{RecordChecks: text(c)}
 	case NoteTraffic:
 		w.Body = &wire.Command_NoteTraffic{NoteTraffic: text(c)}
 	case SetPower:
@@ -670,6 +672,9 @@ func decodeCommand(w *wire.Command) (Command, error) {
 		return decoded(c, err)
 	case *wire.Command_SteerRollout:
 		c, err := decodeRecord[SteerRollout](b.SteerRollout)
+		return decoded(c, err)
+	case *wire.Command_RecordChecks:
+		c, err := decodeRecord[RecordChecks](b.RecordChecks)
 		return decoded(c, err)
 	case *wire.Command_NoteTraffic:
 		c, err := decodeRecord[NoteTraffic](b.NoteTraffic)

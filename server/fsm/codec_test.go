@@ -89,6 +89,7 @@ func everyCommand() []Command {
 		NoteLostCommits{},
 		SetPower{},
 		NoteTraffic{},
+		RecordChecks{},
 		SetWatchdog{},
 		NoteRefusal{},
 		TakeLead{},

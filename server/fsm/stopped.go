@@ -33,6 +33,20 @@ func (t *tx) recordPowerState(g *forestall.Group, o forestall.Operation) {
 	}
 }
 
+// stopIfReplaced marks an instance that a rollout has replaced as stopped, for as long as it is in quarantine.
+// The leader stops it, because it may do background work. r is the result of m.
+func (t *tx) stopIfReplaced(r *forestall.Resource, m *pendingTransition) {
+	switch was, is := m.before.Phase == forestall.Quarantine, r.Phase == forestall.Quarantine; {
+	case !t.Has(PositiveProof):
+	case was:
+		r.Stopped = is && m.before.Stopped
+	case is && m.operation.Progress != nil && !m.group.Spec.IsWorker():
+		if r.Stopped, r.Reason = true, "replaced by a rollout, and stopped"; r.Health != forestall.HealthFailed {
+			r.Health, r.HealthSince = forestall.Unknown, t.now
+		}
+	}
+}
+
 // changeState prepares the service g for the state in its new spec. A stopped service is not probed, so a
 // move must end first. A start returns the weight that the stop has taken from every active instance,
 // including those that it has not reached.

@@ -89,6 +89,7 @@ var transitionRules = []rule{
 	{TriggerActivate, "promoted as a last resort", "none|standby/*/steady|provisioning|quarantine", "standby/unknown/activating", fenceKinds, true, []guard{guardDestination, guardSingleWriter, guardEpochCommitted, guardNoPossibleWriter, guardLastResort}},
 	{TriggerFenceFailed, "fencing the failed active instance", "serving|writer/failed/steady|draining", "=/=/fencing", fenceFailedKinds, true, nil},
 	{TriggerRejoin, "resynchronized from the active instance", "none/healthy/quarantine", "standby/=/steady", activateKinds, false, []guard{guardReady, guardHoldDown, guardAddress}},
+	{TriggerRejoin, "started again after a rollout stopped it", "none/unknown/quarantine", "standby/healthy/steady", activateKinds, false, []guard{guardReplaced, guardReady, guardHoldDown, guardAddress}},
 	{TriggerRejoin, "rejoining as a standby of the current writer", "none/*/quarantine", "=/unknown/provisioning", provisionKinds, true, []guard{guardRejoinable}},
 	{TriggerRejoin, "reactivated because its data reaches the final position", "none/*/quarantine", "standby/unknown/activating", fenceKinds, true, []guard{guardSource, guardSingleWriter, guardEpochCommitted, guardReplayed, guardNoPossibleWriter}},
 	{TriggerRetire, "standby is no longer needed", "standby/*/steady|provisioning", "none/=/retiring", retireKinds, false, []guard{guardNotRouted}},
@@ -200,6 +201,12 @@ var (
 			return nil
 		}
 		return guardSingleWriter.check(t, m)
+	}}
+	guardReplaced = guard{guardReady.name, func(t *tx, m *pendingTransition) error {
+		if !t.Has(PositiveProof) || !m.before.Stopped || m.operation.Kind != forestall.Rollout {
+			return refusef("guard %s: the health of %s is unknown", guardReady.name, m.before.ID)
+		}
+		return nil
 	}}
 	guardRollingBack = guard{"undo", func(_ *tx, m *pendingTransition) error {
 		if m.operation.State != forestall.Undoing {
@@ -515,6 +522,7 @@ func (t *tx) applyTransition(row *rule, m *pendingTransition) {
 	if r.Phase != m.before.Phase {
 		r.PhaseSince = t.now
 	}
+	t.stopIfReplaced(&r, m)
 	switch {
 	case r.Role != forestall.RoleStandby && r.Role != forestall.RoleNone, r.Phase == forestall.Quarantine:
 		r.Tier = ""

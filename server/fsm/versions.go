@@ -163,7 +163,8 @@ const (
 
 	// keptRelaying exempts the groups that were created before RequestRouting from it.
 	keptRelaying FeatureVersion = 8
-	// PositiveProof stores the evidence that promotions, deletions and new copies need.
+	// PositiveProof stores the evidence that promotions, deletions and new copies need, and the checks
+	// of a canary. A rollout stops the instances that it replaces.
 	PositiveProof FeatureVersion = 8
 )
 
@@ -303,6 +304,8 @@ var commandFeatures = []commandFeature{
 	field(PositiveProof, func(c EndOperation) bool { return c.Cause != "" || c.Remedy != "" }),
 	field(PositiveProof, func(c ImportGroups) bool { return slices.ContainsFunc(c.Transfer.Resources, hasFailedRepair) }),
 	field(PositiveProof, func(c AssumeGroup) bool { return slices.ContainsFunc(c.State.Resources, hasFailedRepair) }),
+	command[RecordChecks](PositiveProof),
+	field(PositiveProof, func(c AssumeGroup) bool { return slices.ContainsFunc(c.State.Operations, hasChecks) }),
 	command[NoteTraffic](PositiveProof),
 	field(PositiveProof, func(c ImportGroups) bool { return slices.ContainsFunc(c.Transfer.Resources, hasTraffic) }),
 	field(PositiveProof, func(c AssumeGroup) bool { return slices.ContainsFunc(c.State.Resources, hasTraffic) }),

@@ -188,12 +188,8 @@ func (r run) noTrafficNote() string {
 }
 
 // destinationProblem returns why the destination must not keep its traffic, or "". It checks
-// the routers' error counts, which start when the destination joins the route, the report of
-// its agent, and the comparison with the source of a planned move.
+// the report of its agent, and the comparison with the source of a planned move.
 func (r run) destinationProblem() string {
-	if why := r.connectionFailures(); why != "" {
-		return why
-	}
 	if s, ok := r.v.Seen[r.dst.ID]; ok && s.Running == "no" && s.At.After(r.op.StepSince) {
 		return fmt.Sprintf("%s is not running: %s", r.dst.ID, s.Why)
 	}

@@ -228,9 +228,7 @@ func TestRandomFaults(t *testing.T) {
 					a.slow[verb] = time.Duration(rapid.IntRange(1, 90).Draw(rt, "seconds")) * time.Second
 				}
 			case "errors":
-				if p := w.procs["shop-2"]; p != nil {
-					p.failed = 50
-				}
+				w.verdict = forestall.Verdict{Judgement: forestall.Fail, Why: "client requests failed"}
 			case "deaf", "hear":
 				w.routers[forestall.NodeID(pick("node", "e1", "w1", "w2"))].ignoresRoutes = what == "deaf"
 			case "delete":

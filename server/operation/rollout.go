@@ -57,6 +57,9 @@ func (r run) rollout() Step {
 func (r run) advanceRelease() Step {
 	switch verb, at := r.verb(), r.percent(); verb {
 	case "place":
+		if r.dst.Stopped {
+			return do(r.advance("provision", "starting the quarantined instance %s of %s again", r.dst.ID, r.describeVersion()))
+		}
 		if r.dst.ID != "" {
 			return do(r.advance("prove", "reusing the quarantined instance %s of %s", r.dst.ID, r.describeVersion()))
 		}
@@ -85,6 +88,9 @@ func (r run) advanceRelease() Step {
 	case "prove":
 		if ready, why := r.ready(r.dst); !ready {
 			return r.awaitReady(why)
+		}
+		if r.dst.Stopped && !r.v.Seen[r.dst.ID].At.After(r.op.StepSince) {
+			return r.awaitReady("no report since its start")
 		}
 		problem, pending := r.baselineProblem()
 		if pending && r.waited() < proveWithin {

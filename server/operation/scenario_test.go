@@ -42,7 +42,6 @@ var update = flag.Bool("update", false, "write golden files instead of comparing
 //	slow VERB NODE 5s, bad VERB NODE WORDS, good VERB NODE
 //	silent NODE, back NODE              the agent stops or resumes reporting
 //	die R, revive R, unready R WORDS, ready R
-//	errors R N                          routers report N failed connections
 //	needs R 3 of 2                      CPUs needed for all traffic, and CPUs available
 //	linger R                            connections to R stay open
 //	deaf NODE                           the router ignores route updates
@@ -243,12 +242,6 @@ func (p *player) play(line string) {
 		w.procs[id].running = f[0] == "revive"
 	case "unready", "ready":
 		w.unready[id] = strings.Join(strings.Fields(line)[2:], " ")
-	case "errors":
-		n := 0
-		if _, err := fmt.Sscan(f[2], &n); err != nil {
-			p.t.Fatal(err)
-		}
-		w.procs[id].failed = uint64(n)
 	case "needs":
 		if _, err := fmt.Sscan(f[2]+" "+f[4], &w.procs[id].needs, &w.procs[id].cpus); err != nil {
 			p.t.Fatal(err)

@@ -24,7 +24,8 @@ func (r run) workerTier(res forestall.Resource) forestall.Tier {
 
 // StopInactiveWorkers returns the tasks that stop the quarantined instances and cold standbys of
 // worker group g. Unlike a service, a worker keeps taking jobs after it has left the route. A
-// single writer needs no such task, because its moves fence it.
+// single writer needs no such task, because its moves fence it. Of another service, it stops the
+// instances that a rollout has replaced.
 func StopInactiveWorkers(s fsm.State, g forestall.Group, seen map[forestall.ResourceID]Observation, now time.Time) (tasks []forestall.Task) {
 	if g.Spec.WriterPolicy != forestall.Multi || g.Deleting || g.Recovery != nil {
 		return nil
@@ -33,6 +34,9 @@ func StopInactiveWorkers(s fsm.State, g forestall.Group, seen map[forestall.Reso
 	limit := stopLimit(g.Spec)
 	for _, m := range s.ResourcesOf(g.Spec.ID) {
 		inactive := m.Phase == forestall.Quarantine || m.Phase == forestall.Steady && m.Tier == forestall.Cold
+		if !g.Spec.IsWorker() {
+			inactive = m.Phase == forestall.Quarantine && m.Stopped
+		}
 		if at := seen[m.ID]; !inactive || m.ID == op.Destination || at.Running != "yes" || now.Sub(at.At) > freshFor {
 			continue
 		}

@@ -80,7 +80,6 @@ type job struct {
 type proc struct {
 	running, draining bool
 	address           string
-	failed            uint64  // failed router connections
 	needs, cpus       float64 // CPUs needed for all traffic, and CPUs available; 0 if unknown
 	// The remaining fields are for single-writer groups.
 	at        forestall.Position // replication position; a writer advances it every round
@@ -449,17 +448,13 @@ func (w *world) collectReports() {
 		r := w.routers[n]
 		st := forestall.RouterStatus{Group: shop, Version: r.route.Version}
 		for _, e := range r.route.Endpoints {
-			var failed uint64
-			if p := w.procs[e.Resource]; p != nil {
-				failed = p.failed
-			}
 			ahead := 0 // sessions that have logged in at the destination
 			for _, other := range r.route.Endpoints {
 				if e.Weight == 0 && !e.Draining && other.Weight > 0 {
 					ahead += r.open[other.Resource]
 				}
 			}
-			st.Endpoints = append(st.Endpoints, forestall.EndpointStatus{Resource: e.Resource, Open: r.open[e.Resource], Cut: r.cut[e.Resource], Held: ahead, Total: 100, Failed: failed})
+			st.Endpoints = append(st.Endpoints, forestall.EndpointStatus{Resource: e.Resource, Open: r.open[e.Resource], Cut: r.cut[e.Resource], Held: ahead, Total: 100})
 		}
 		w.v.Routers[n] = st
 		for _, res := range w.s.ResourcesOf(shop) {

@@ -46,7 +46,7 @@ func (l *Loop) advanceOnce(ctx context.Context, ids []forestall.OperationID, now
 			delete(l.analyses, op.ID) // each instance is judged on its own samples
 			seen.Round, seen.RoundBlocked = scheduler.NextRound(s, l.cfg.Seen.ViewOf(s, op.Group, now), op, now)
 		} else if op.Rollout != nil || operation.Planned(op.Kind) {
-			seen.Verdict = l.verdict(s, op, seen.Routers, now)
+			seen.Verdict = l.verdict(s, op, &seen, now)
 		}
 		seen.Progressed = l.cfg.Seen.Progressed(operation.TaskOf(op))
 		if res := seen.Tasks[operation.TaskOf(op)]; op.Kind == forestall.Restart && res.Done && !res.OK {
@@ -69,7 +69,7 @@ func (l *Loop) advanceOnce(ctx context.Context, ids []forestall.OperationID, now
 			}
 			advanced = append(advanced, id)
 			l.stepped(op, now)
-		}, step.Commands...)
+		}, append(l.publishChecks(s, op, seen.Verdict, step), step.Commands...)...)
 	}
 	l.flush(ctx, &b)
 	return advanced

@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -8,6 +9,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/traffic"
 	"github.com/forestall/forestall/routing"
 	"github.com/forestall/forestall/scoring/canary"
 	"github.com/forestall/forestall/server/fsm"
@@ -30,16 +32,16 @@ const latencySlack = 0.001
 // again.
 type canaryAnalysis struct {
 	canary.Trial
-	clients             *clientErrors
-	points              map[string]*canary.Points // by signal
-	mirrored            *canary.Errors            // nil if no requests were mirrored
-	probes, connections *canary.Errors
-	counted             map[signalKey]time.Time // time of the last sample that was counted
-	routerCounts        map[endpointKey]canary.Count
-	mirrorStats         map[forestall.NodeID]forestall.MirrorStats
-	step                string  // the operation's step at the last verdict
-	usesBaseline        bool    // latency is compared with the rollout's baseline instead of the old instances
-	maxLatencyRatio     float64 // tolerated latency ratio; 0 selects canary.Margin
+	clients         *clientChecks
+	points          map[string]*canary.Points // by signal
+	probes          *canary.Errors
+	mirrored        *canary.Errors              // nil if no requests were mirrored
+	counted         map[signalKey]time.Time     // time of the last sample that was counted
+	timed           map[forestall.NodeID]uint64 // each router's last mirrored request whose latency was counted
+	step            string                      // the operation's step at the last verdict
+	checks          []forestall.CanaryCheck     // of the last verdict
+	usesBaseline    bool                        // latency is compared with the rollout's baseline instead of the old instances
+	maxLatencyRatio float64                     // tolerated latency ratio; 0 selects canary.Margin
 }
 
 type signalKey struct {
@@ -47,44 +49,38 @@ type signalKey struct {
 	signal   string
 }
 
-type endpointKey struct {
-	router   forestall.NodeID
-	resource forestall.ResourceID
-}
-
 func newCanaryAnalysis() *canaryAnalysis {
 	t := &canaryAnalysis{
-		clients: &clientErrors{},
-		points:  map[string]*canary.Points{}, counted: map[signalKey]time.Time{}, routerCounts: map[endpointKey]canary.Count{}, mirrorStats: map[forestall.NodeID]forestall.MirrorStats{},
-		probes: &canary.Errors{Name: "probes", Least: minSamples}, connections: &canary.Errors{Name: "requests through the routers"},
+		points: map[string]*canary.Points{}, counted: map[signalKey]time.Time{}, timed: map[forestall.NodeID]uint64{},
+		probes: &canary.Errors{Name: "probes", Least: minSamples},
 	}
-	t.Errors = []*canary.Errors{t.probes, t.connections}
+	t.Errors = []*canary.Errors{t.probes}
 	return t
 }
 
 // verdict returns the current result of the canary analysis for a rollout's new release or a
 // move's destination.
-func (l *Loop) verdict(s fsm.State, op forestall.Operation, routers map[forestall.NodeID]forestall.RouterStatus, now time.Time) forestall.Verdict {
-	t := l.analyses[op.ID]
+func (l *Loop) verdict(s fsm.State, op forestall.Operation, seen *operation.View, now time.Time) forestall.Verdict {
+	t, totals := l.analyses[op.ID], l.cfg.Seen.TrafficTotals(op.Group)
 	if t == nil {
-		maps.DeleteFunc(l.analyses, func(id forestall.OperationID, _ *canaryAnalysis) bool {
-			old, ok := s.Operation(id)
-			return !ok || old.State.Final()
-		})
+		l.forgetAnalyses(s)
 		t = newCanaryAnalysis()
-		l.analyses[op.ID] = t
+		l.analyses[op.ID], t.clients = t, newClientChecks(op, totals, seen.Routers)
 	}
 	g, _ := s.Group(op.Group)
 	dst, _ := s.Resource(op.Destination)
-	peers, alike := comparisonSet(g.Route, op, s.Resource)
+	peers, ramp := comparisonSet(g.Route, op, s.Resource), g.Spec.WithDefaults().Policy.Ramp
 	limits := canary.Default()
 	if operation.Planned(op.Kind) {
-		limits.Beside = "elsewhere"
-		t.maxLatencyRatio = g.Spec.WithDefaults().Policy.Ramp.MaxLatency
+		limits.Beside, t.maxLatencyRatio = "elsewhere", ramp.MaxLatency
 		t.Errors = nil // a move has its own error limit
+	} else {
+		limits.Others = 1 // the clients' checks
 	}
+	t.clients.MaxErrors = ramp.MaxErrors / 100
+	more := t.clients.observe(op, totals, seen, peers, now)
 	if dst.IsActive() && len(peers) > 0 && op.Step != "warm" { // the warm step only fills its caches
-		if beside := alike[0].ID == op.Baseline; beside != t.usesBaseline { // discard the samples that were compared with other instances
+		if beside := peers[0].ID == op.Baseline; beside != t.usesBaseline { // discard the samples that were compared with other instances
 			clients := t.clients
 			t = newCanaryAnalysis()
 			l.analyses[op.ID], t.usesBaseline, t.clients = t, beside, clients
@@ -94,37 +90,64 @@ func (l *Loop) verdict(s fsm.State, op forestall.Operation, routers map[forestal
 			t.More()
 		}
 		begins := dst.PhaseSince
-		if t.usesBaseline && alike[0].PhaseSince.After(begins) {
-			begins = alike[0].PhaseSince
+		if t.usesBaseline && peers[0].PhaseSince.After(begins) {
+			begins = peers[0].PhaseSince
 		}
 		begins = begins.Add(warmUp)
-		t.addEvidence(l.cfg.Seen.Evidence, dst, alike, begins)
+		t.addEvidence(l.cfg.Seen.Evidence, dst, peers, begins)
 		if op.Step == "mirror" {
-			t.addMirrorStats(routers, dst.ID, now.After(begins))
-		} else {
-			t.addRouterCounts(routers, dst, peers) // errors count during the warm-up too, because they reach clients
+			t.addMirrorStats(more.Resources[dst.ID], seen.Routers, dst.ID, now.After(begins))
 		}
 	}
 	if t.mirrored != nil && op.Step != "mirror" {
 		t.mirrored.Least = 0 // mirroring has ended, so no more samples will arrive
 	}
+	return t.judge(limits, op, g.Spec.Listen != nil && g.Spec.WriterPolicy != forestall.Single && op.Weight > 0)
+}
+
+// forgetAnalyses drops those of the operations that have ended.
+func (l *Loop) forgetAnalyses(s fsm.State) {
+	for id := range l.analyses {
+		if old, ok := s.Operation(id); !ok || old.State.Final() {
+			delete(l.analyses, id)
+			l.cfg.Seen.SetChecks(id, nil)
+		}
+	}
+}
+
+// judge returns the verdict, and sets t.checks.
+func (t *canaryAnalysis) judge(limits canary.Limits, op forestall.Operation, hasClients bool) forestall.Verdict {
 	v := t.Judge(limits)
+	if t.checks = t.Checks(limits, checkName); !t.clients.Release && op.Step != "mirror" { // it does not wait for these
+		t.checks = slices.DeleteFunc(t.checks, func(c forestall.CanaryCheck) bool { return c.Result == forestall.Inconclusive })
+	}
+	if hasClients {
+		t.checks = append(t.clients.Checks(), t.checks...)
+	}
+	if v.Judgement == forestall.Pass {
+		v.Why = "no check finds a regression"
+	}
 	if t.usesBaseline {
 		v.Why += "; compared with " + string(op.Baseline)
 	}
-	t.clients.observe(routers, op)
-	if g.Spec.Listen == nil || g.Spec.WriterPolicy == forestall.Single || op.Weight == 0 {
-		return v
+	if hasClients {
+		return t.clients.apply(v, t.checks)
 	}
-	return t.clients.apply(v, g.Spec.WithDefaults().Policy.Ramp.MaxErrors)
+	return v
 }
 
-// comparisonSet returns the instances that the destination of op is compared with. all is used
-// for errors: the instances with at least as much traffic, limited to other releases if there
-// are any. alike is used for latency: only the baseline instance if it is in all, and
-// otherwise all. Errors are always compared with the old instances too, because they harm
-// clients even if any new instance would cause them.
-func comparisonSet(route forestall.Route, op forestall.Operation, find func(forestall.ResourceID) (forestall.Resource, bool)) (all, alike []forestall.Resource) {
+// checkName returns the name of the check for a comparison.
+func checkName(comparison string) string {
+	return cmp.Or(checkNames[comparison], strings.TrimSuffix(comparison, " takes")+" latency")
+}
+
+var checkNames = map[string]string{
+	"probes": "probe errors", "mirrored requests": "mirror errors", "a mirrored request takes": "mirror latency", "the slowest 1 % of responses take": "reported p99 latency",
+}
+
+// comparisonSet returns the instances with at least as much traffic as the destination of op, limited to other
+// releases if there are any. If the baseline instance is among them, it returns only that.
+func comparisonSet(route forestall.Route, op forestall.Operation, find func(forestall.ResourceID) (forestall.Resource, bool)) (all []forestall.Resource) {
 	dst, _ := find(op.Destination)
 	for _, id := range routing.Peers(route, dst.ID) {
 		r, _ := find(id)
@@ -134,9 +157,9 @@ func comparisonSet(route forestall.Route, op forestall.Operation, find func(fore
 		all = slices.DeleteFunc(all, func(r forestall.Resource) bool { return r.Version() == dst.Version() })
 	}
 	if i := slices.IndexFunc(all, func(r forestall.Resource) bool { return r.ID == op.Baseline }); i >= 0 {
-		return all, all[i : i+1]
+		return all[i : i+1]
 	}
-	return all, all
+	return all
 }
 
 // addEvidence adds the probe results and latencies of both sides that are new since the last
@@ -192,62 +215,30 @@ func metric(signal string) canary.Metric {
 	return canary.Metric{Name: "the slowest 1 % of responses take", Unit: "seconds", Slack: latencySlack}
 }
 
-// addRouterCounts adds the connections that routers made since the last call, and those that
-// failed or got an error response.
-func (t *canaryAnalysis) addRouterCounts(routers map[forestall.NodeID]forestall.RouterStatus, dst forestall.Resource, peers []forestall.Resource) {
-	var sides [2]canary.Count
-	for node, st := range routers {
-		for _, e := range st.Endpoints {
-			side := 0
-			switch {
-			case e.Resource == dst.ID:
-				side = 1
-			case !slices.ContainsFunc(peers, func(r forestall.Resource) bool { return r.ID == e.Resource }):
-				continue
-			}
-			at, now := endpointKey{node, e.Resource}, canary.Count{Total: e.Total + e.Failed, Failed: e.Failed + e.Errors}
-			old, known := t.routerCounts[at]
-			t.routerCounts[at] = now
-			if !known || now.Total < old.Total || now.Failed < old.Failed { // the router is new or has restarted
-				continue
-			}
-			sides[side].Total += now.Total - old.Total
-			sides[side].Failed += now.Failed - old.Failed
-		}
-	}
-	t.connections.Add(sides[0], sides[1])
-}
-
 // addMirrorStats adds the results of mirrored requests and their originals since the last
 // call. Latency counts only once the destination is warm.
-func (t *canaryAnalysis) addMirrorStats(routers map[forestall.NodeID]forestall.RouterStatus, dst forestall.ResourceID, warm bool) {
+func (t *canaryAnalysis) addMirrorStats(more traffic.Counts, routers map[forestall.NodeID]forestall.RouterStatus, dst forestall.ResourceID, warm bool) {
 	if t.mirrored == nil {
 		t.mirrored = &canary.Errors{Name: "mirrored requests", Least: minSamples}
 		t.Errors = append(t.Errors, t.mirrored)
 		t.points[mirrorSignal] = &canary.Points{Metric: canary.Metric{Name: "a mirrored request takes", Unit: "seconds", Slack: latencySlack}}
 		t.Points = append(t.Points, t.points[mirrorSignal])
 	}
-	var reads, copies canary.Count
 	var took [2][]float64
 	for node, st := range routers {
 		for _, e := range st.Endpoints {
 			if e.Resource != dst || e.Copies == nil {
 				continue
 			}
-			old, now := t.mirrorStats[node], *e.Copies
-			t.mirrorStats[node] = now
-			if now.Total < old.Total || now.Failed < old.Failed || now.Without < old.Without { // the router has restarted
-				continue
-			}
-			more := now.Total - old.Total
-			reads.Total, copies.Total = reads.Total+more, copies.Total+more
-			reads.Failed, copies.Failed = reads.Failed+now.Without-old.Without, copies.Failed+now.Failed-old.Failed
-			if n := len(now.Took) - int(min(more, uint64(len(now.Took)))); len(now.Reads) == len(now.Took) {
+			now := e.Copies
+			fresh := now.Total - min(now.Total, t.timed[node])
+			t.timed[node] = now.Total
+			if n := len(now.Took) - int(min(fresh, uint64(len(now.Took)))); len(now.Reads) == len(now.Took) {
 				took[0], took[1] = append(took[0], now.Reads[n:]...), append(took[1], now.Took[n:]...)
 			}
 		}
 	}
-	t.mirrored.Add(reads, copies)
+	t.mirrored.Add(canary.Count{Total: more.Mirrored, Failed: more.OriginalFailed}, canary.Count{Total: more.Mirrored, Failed: more.MirrorFailed})
 	if warm {
 		t.points[mirrorSignal].Add(took[0], took[1])
 	}

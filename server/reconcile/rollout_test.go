@@ -10,9 +10,11 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/traffic"
 	"github.com/forestall/forestall/scoring/canary"
 	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/operation"
 )
 
 // The analysis runs five times a second on two instances that are probed once a second. The
@@ -25,21 +27,17 @@ func TestCanaryAnalysisUsesLocalMeasurements(t *testing.T) {
 		takes   time.Duration // latency of the new instance, in ms
 		away    time.Duration // the same, measured from another host
 		failing int           // every nth probe of the new instance fails
-		cut     uint64        // percentage of its connections that fail
-		errs    uint64        // percentage of its responses that are errors
 		times   float64       // tolerated latency ratio
 		want    forestall.Judgement
 		why     string
 	}{
-		{"too early", 20, 20, 20, 0, 0, 0, 0, forestall.Inconclusive, "30 of each are needed"},
-		{"as good", 40, 20, 20, 0, 0, 0, 0, forestall.Pass, "probe work takes 20"},
-		{"slow only from another host", 60, 20, 90, 0, 0, 0, 0, forestall.Pass, "probe work takes 20"},
-		{"slower", 60, 30, 20, 0, 0, 0, 0, forestall.Fail, "probe work takes 30"},
-		{"it fails", 60, 20, 20, 3, 0, 0, 0, forestall.Fail, "probes fail"},
-		{"errors that no probe sees", 60, 20, 20, 0, 0, 5, 0, forestall.Fail, "5 % of"},
-		{"failed connections", 60, 20, 20, 0, 5, 0, 0, forestall.Fail, "requests through the routers fail"},
-		{"move within the latency limit", 60, 30, 20, 0, 0, 0, 2, forestall.Pass, "probe work takes 30"},
-		{"move above the latency limit", 60, 50, 20, 0, 0, 0, 2, forestall.Fail, "probe work takes 50"},
+		{"too early", 20, 20, 20, 0, 0, forestall.Inconclusive, "30 of each are needed"},
+		{"as good", 40, 20, 20, 0, 0, forestall.Pass, "probe work takes 20"},
+		{"slow only from another host", 60, 20, 90, 0, 0, forestall.Pass, "probe work takes 20"},
+		{"slower", 60, 30, 20, 0, 0, forestall.Fail, "probe work takes 30"},
+		{"it fails", 60, 20, 20, 3, 0, forestall.Fail, "probes fail"},
+		{"move within the latency limit", 60, 30, 20, 0, 2, forestall.Pass, "probe work takes 30"},
+		{"move above the latency limit", 60, 50, 20, 0, 2, forestall.Fail, "probe work takes 50"},
 	} {
 		tr := newCanaryAnalysis()
 		tr.maxLatencyRatio = c.times
@@ -63,10 +61,6 @@ func TestCanaryAnalysisUsesLocalMeasurements(t *testing.T) {
 				return []forestall.Evidence{own, forecast, e("w1", c.away)}
 			}
 			tr.addEvidence(evidence, dst, []forestall.Resource{old}, noon)
-			n := uint64(second)
-			tr.addRouterCounts(map[forestall.NodeID]forestall.RouterStatus{"e1": {Endpoints: []forestall.EndpointStatus{
-				{Resource: old.ID, Total: 1900 * n}, {Resource: dst.ID, Total: (100 - c.cut) * n, Failed: c.cut * n, Errors: c.errs * n},
-			}}}, dst, []forestall.Resource{old})
 		}
 		if v := tr.Judge(canary.Default()); v.Judgement != c.want || !strings.Contains(v.Why, c.why) {
 			t.Errorf("%s: %s: %s", c.name, v.Judgement, v.Why)
@@ -87,12 +81,12 @@ func TestCanaryIsComparedWithBaselineOfEqualWeight(t *testing.T) {
 	for _, c := range []struct {
 		old, base int // weights; the new release has 25
 		baseline  forestall.ResourceID
-		want, all string
+		want      string
 	}{
-		{50, 25, "shop-4-base", "shop-4-base", "shop-1 shop-2 shop-4-base"},
-		{75, 0, "shop-4-base", "shop-1 shop-2", "shop-1 shop-2"},
-		{75, 0, "", "shop-1 shop-2", "shop-1 shop-2"},
-		{0, 25, "shop-4-base", "shop-4-base", "shop-2 shop-4-base"},
+		{50, 25, "shop-4-base", "shop-4-base"},
+		{75, 0, "shop-4-base", "shop-1 shop-2"},
+		{75, 0, "", "shop-1 shop-2"},
+		{0, 25, "shop-4-base", "shop-4-base"},
 	} {
 		var route forestall.Route
 		for id, weight := range map[forestall.ResourceID]int{"shop-1": c.old, "shop-2": 100, "shop-3": 100, "shop-4": 25, "shop-4-base": c.base} {
@@ -106,9 +100,9 @@ func TestCanaryIsComparedWithBaselineOfEqualWeight(t *testing.T) {
 			slices.Sort(ids)
 			return strings.Join(ids, " ")
 		}
-		all, alike := comparisonSet(route, forestall.Operation{Destination: "shop-4", Baseline: c.baseline}, find)
-		if names(alike) != c.want || names(all) != c.all {
-			t.Errorf("%+v: latency compared with %s, errors with %s", c, names(alike), names(all))
+		alike := comparisonSet(route, forestall.Operation{Destination: "shop-4", Baseline: c.baseline}, find)
+		if names(alike) != c.want {
+			t.Errorf("%+v: latency compared with %s", c, names(alike))
 		}
 	}
 }
@@ -132,8 +126,9 @@ func TestCanaryAnalysisOfMirroredRequests(t *testing.T) {
 	} {
 		tr, totals := newCanaryAnalysis(), [2]int{}
 		tr.Errors = nil // count only the errors of mirrored requests
+		routers := map[forestall.NodeID]forestall.RouterStatus{}
 		for tick := range 2 * c.seconds {
-			routers := map[forestall.NodeID]forestall.RouterStatus{}
+			var more traffic.Counts
 			for i, node := range []forestall.NodeID{"e1", "w1"} {
 				if totals[i] += c.rate / 2; i == 1 && tick == c.seconds {
 					totals[i] = 0
@@ -143,9 +138,11 @@ func TestCanaryAnalysisOfMirroredRequests(t *testing.T) {
 				for range min(totals[i], 32) {
 					copies.Took, copies.Reads = append(copies.Took, c.takes), append(copies.Reads, 0.02)
 				}
+				before := routers[node]
 				routers[node] = forestall.RouterStatus{Endpoints: []forestall.EndpointStatus{{Resource: "shop-1", Total: 99}, {Resource: "shop-2", Copies: copies}}}
+				more.Add(traffic.Between(&before, new(routers[node])).Resources["shop-2"])
 			}
-			tr.addMirrorStats(routers, "shop-2", tick >= 2*c.cold)
+			tr.addMirrorStats(more, routers, "shop-2", tick >= 2*c.cold)
 		}
 		if v := tr.Judge(canary.Default()); v.Judgement != c.want || !strings.Contains(v.Why, c.why) {
 			t.Errorf("%s: %s: %s", c.name, v.Judgement, v.Why)
@@ -153,22 +150,6 @@ func TestCanaryAnalysisOfMirroredRequests(t *testing.T) {
 	}
 }
 
-// A restarted router may have mirrored more requests by the next report than before its
-// restart.
-func TestRouterRestartDoesNotUnderflowMirrorCounters(t *testing.T) {
-	for _, first := range []forestall.MirrorStats{{Total: 40, Failed: 1}, {Total: 40, Without: 1}} {
-		tr := newCanaryAnalysis()
-		tr.Errors = nil
-		for _, c := range []forestall.MirrorStats{first, {Total: 80}, {Total: 160}} {
-			tr.addMirrorStats(map[forestall.NodeID]forestall.RouterStatus{"e1": {Endpoints: []forestall.EndpointStatus{{Resource: "shop-2", Copies: &c}}}}, "shop-2", false)
-		}
-		if v := tr.Judge(canary.Default()); v.Judgement != forestall.Pass {
-			t.Errorf("after %+v: %s: %s", first, v.Judgement, v.Why)
-		}
-	}
-}
-
-// A destination responds slowly while its caches are empty, which must not fail the move.
 func TestDestinationIsNotComparedDuringWarmUp(t *testing.T) {
 	op := forestall.Operation{ID: "move", Kind: forestall.Switchover, Group: "shop", Source: "shop-1", Destination: "shop-2", State: forestall.Running, Step: "check", RequestedBy: "ann"}
 	beside := forestall.Operation{ID: "beside", Kind: forestall.PreProvision, Group: "shop", State: forestall.Running, Step: "first", RequestedBy: "ann"}
@@ -201,7 +182,7 @@ func TestDestinationIsNotComparedDuringWarmUp(t *testing.T) {
 				{Resource: "shop-1", Signal: "probe.work", Measure: 0.01, At: now, TTL: forestall.Duration(5 * time.Second), Vantage: "e1"},
 				{Resource: "shop-2", Signal: "probe.work", Measure: takes, At: now, TTL: forestall.Duration(5 * time.Second), Vantage: "e1"},
 			}, nil, nil)
-			v = l.verdict(s, op, l.cfg.Seen.Routers(op.Group), now)
+			v = l.verdict(s, op, &operation.View{}, now)
 		}
 		return v
 	}

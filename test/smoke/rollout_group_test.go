@@ -5,8 +5,10 @@ package smoke
 import (
 	"context"
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -67,8 +69,22 @@ func TestGroupRollout(t *testing.T) {
 	if t.Log(status); !strings.Contains(status, "3 of 3 instances updated") {
 		t.Error("the status lacks the progress")
 	}
+	wantOthersStopped := func() {
+		t.Helper()
+		if err := local.Until(t.Context(), 20*time.Second, "the replaced instances to stop", func(ctx context.Context) (bool, error) {
+			r, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: "shop"})
+			return err == nil && !slices.ContainsFunc(r.GetGroup().GetResources(), func(m *forestallpb.Resource) bool {
+				conn, err := net.Dial("tcp", m.GetAddress())
+				return err == nil && conn.Close() == nil && m.GetPhase() == "quarantine"
+			}), err
+		}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	wantOthersStopped()
 	rollout("undo")
 	wantAll("1.0 first")
+	wantOthersStopped()
 	if out, err := apply("bad"); err == nil || !strings.Contains(out, "rolled back") {
 		t.Error("the bad change was not reported")
 	}

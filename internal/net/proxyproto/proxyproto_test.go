@@ -36,6 +36,12 @@ func TestHeaderRoundTripsAndTruncationFails(t *testing.T) {
 	}
 }
 
+func TestTCP6HeaderMayHaveAnIPv4Address(t *testing.T) {
+	if got, _, err := read("PROXY TCP6 2001:db8::1 192.0.2.1 1 80\r\n"); err != nil || got.Destination.String() != "192.0.2.1:80" {
+		t.Error(got, err)
+	}
+}
+
 func TestReadRejectsMalformedHeaders(t *testing.T) {
 	for _, input := range []string{
 		"PROXY \r\n", "PROXY TCP4 ::1 ::1 1 1\r\n", "PROXY TCP4 192.0.2.1 192.0.2.1 65536 1\r\n", "PROXY UNKNOWN\n",

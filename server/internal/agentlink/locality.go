@@ -2,87 +2,52 @@ package agentlink
 
 import (
 	"maps"
-	"math"
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/traffic"
 	"github.com/forestall/forestall/routing"
 	"github.com/forestall/forestall/server/fsm"
 )
 
-const (
-	// trafficDecay is the time constant with which request counts decay to 1/e.
-	trafficDecay = 20 * time.Second
-	// minRequests is how many requests within trafficDecay are needed to trust the measured
-	// distribution of clients over environments. With fewer, part of the traffic follows the
-	// route's weights.
-	minRequests = 100
-)
+// minRequests is how many requests within traffic.Decay are needed to trust the measured
+// distribution of clients over environments. With fewer, part of the traffic follows the
+// route's weights.
+const minRequests = 100
 
-// groupTraffic is the client traffic of one group with locality-aware routing.
+// groupTraffic is the client traffic of one group with locality-aware routing, by environment.
 type groupTraffic struct {
-	routers    map[forestall.NodeID]*routerTraffic // by the router's node
-	at         time.Time                           // when rates and confidence were computed
+	at         time.Time // when it was computed
 	rates      map[forestall.EnvironmentID]float64
-	confidence float64 // confidence in rates; passed to routing.Near as known
+	confidence float64                             // confidence in rates; passed to routing.Near as known
+	local      map[forestall.EnvironmentID]float64 // see LocalShares
 }
 
-// routerTraffic is the client traffic of one router.
-type routerTraffic struct {
-	environment forestall.EnvironmentID
-	at          time.Time
-	received    uint64                          // the router's request counter
-	served      map[forestall.ResourceID]uint64 // the router's counter for each endpoint
-
-	// Exponentially decayed sums: the requests received, the seconds over which they were
-	// counted, and the requests served by local endpoints and by all endpoints.
-	requests, seconds, local, all float64
-}
-
-// update adds a router's latest counters. near reports whether an endpoint is in the router's
-// environment.
-func (t *routerTraffic) update(st forestall.RouterStatus, near func(forestall.ResourceID) bool, now time.Time) {
-	elapsed := max(now.Sub(t.at), 0).Seconds()
-	decay := math.Exp(-elapsed / trafficDecay.Seconds())
-	t.requests, t.seconds, t.local, t.all = t.requests*decay+increase(st.Asked, t.received), t.seconds*decay+elapsed, t.local*decay, t.all*decay
-	served := make(map[forestall.ResourceID]uint64, len(st.Endpoints))
-	for _, e := range st.Endpoints {
-		served[e.Resource] = e.Total
-		n := increase(e.Total, t.served[e.Resource])
-		t.all += n
-		if near(e.Resource) {
-			t.local += n
-		}
-	}
-	if t.at.IsZero() { // the first sample only sets the counters' starting values
-		t.requests, t.seconds, t.local, t.all = 0, 0, 0, 0
-	}
-	t.received, t.served, t.at = st.Asked, served, now
-}
-
-// increase returns the growth of a counter. A lower value means that the counter was reset.
-func increase(is, was uint64) float64 {
-	if is < was {
-		was = 0
-	}
-	return float64(is - was)
-}
-
-// aggregate computes the request rate of each environment, at most once a second.
-func (g *groupTraffic) aggregate(now time.Time) {
-	if now.Sub(g.at) < time.Second {
-		return
-	}
-	g.at, g.rates, g.confidence = now, map[forestall.EnvironmentID]float64{}, 0
-	for node, f := range g.routers {
-		if now.Sub(f.at) > routing.NearFor {
-			delete(g.routers, node)
+// aggregate sums up the recent traffic of the routers.
+func aggregate(s fsm.State, routers map[forestall.NodeID]traffic.Router, now time.Time) *groupTraffic {
+	g := &groupTraffic{at: now, rates: map[forestall.EnvironmentID]float64{}, local: map[forestall.EnvironmentID]float64{}}
+	all := map[forestall.EnvironmentID]float64{}
+	for id, t := range routers {
+		node, known := s.Node(id)
+		if !known || now.Sub(t.At) > routing.NearFor {
 			continue
 		}
-		g.rates[f.environment] += f.requests / max(f.seconds, 1)
-		g.confidence += f.requests / minRequests
+		g.rates[node.Environment] += t.Asked / max(t.Seconds, 1)
+		g.confidence += t.Asked / minRequests
+		for to, n := range t.Sent {
+			all[node.Environment] += n
+			if r, _ := s.Resource(to); r.Environment == node.Environment {
+				g.local[node.Environment] += n
+			}
+		}
 	}
+	for env, n := range all {
+		if g.local[env] *= 100 / n; n < 1 {
+			delete(g.local, env)
+		}
+	}
+	return g
 }
 
 // localityShares returns how the routers of node should divide their traffic among the
@@ -113,20 +78,16 @@ func (hub *Hub) localityShares(s fsm.State, node forestall.NodeID, routers []for
 				_, exists := s.Group(id)
 				return !exists
 			})
-			c = &groupTraffic{routers: map[forestall.NodeID]*routerTraffic{}}
+		}
+		if c == nil || now.Sub(c.at) >= time.Second {
+			c = aggregate(s, hub.evidence.RouterTraffic(st.Group), now)
 			hub.traffic[st.Group] = c
 		}
-		if c.routers[node] == nil {
-			c.routers[node] = &routerTraffic{}
-		}
-		c.routers[node].environment = here.Environment
-		c.routers[node].update(st, func(id forestall.ResourceID) bool { return places[id] == here.Environment }, now)
 		if g.Operation != "" {
 			continue
 		}
 		m := &forestallpb.NearShares{Group: string(st.Group), Epoch: g.Route.Epoch, Version: g.Route.Version}
-		if now.Sub(hub.since) >= trafficDecay {
-			c.aggregate(now)
+		if now.Sub(hub.since) >= traffic.Decay {
 			m.Shares = map[string]float64{}
 			for id, share := range routing.Near(g.Route, places, c.rates, c.confidence, here.Environment) {
 				m.Shares[string(id)] = share
@@ -146,15 +107,5 @@ func (hub *Hub) LocalShares(id forestall.GroupID) map[forestall.EnvironmentID]fl
 	if c == nil {
 		return nil
 	}
-	near, all := map[forestall.EnvironmentID]float64{}, map[forestall.EnvironmentID]float64{}
-	for _, f := range c.routers {
-		near[f.environment] += f.local
-		all[f.environment] += f.all
-	}
-	for env, n := range all {
-		if near[env] *= 100 / n; n < 1 {
-			delete(near, env)
-		}
-	}
-	return near
+	return maps.Clone(c.local)
 }

@@ -4,13 +4,17 @@ import (
 	"fmt"
 	"log/slog"
 	"math"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/routing"
+	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/statetest"
 )
@@ -70,7 +74,12 @@ func (f *localityFixture) restart(node forestall.NodeID) {
 }
 
 func (f *localityFixture) elect() {
-	f.leader = NewHub(nil, func() {}, func() []string { return nil }, slog.New(slog.DiscardHandler))
+	seen, err := evidence.NewStore(prometheus.NewRegistry())
+	if err != nil {
+		f.Fatal(err)
+	}
+	seen.Tick(f.state, time.Now())
+	f.leader = NewHub(seen, func() {}, func() []string { return nil }, slog.New(slog.DiscardHandler))
 	f.leader.Lead(7)
 }
 
@@ -90,6 +99,9 @@ func (f *localityFixture) run(seconds int, callers map[forestall.NodeID]uint64) 
 			r.Endpoints[0].Total += uint64(math.Round(n * share))
 			r.Endpoints[1].Total += uint64(math.Round(n * (1 - share)))
 			did[0], did[1], all = did[0]+n*share, did[1]+n*(1-share), all+n
+			report := *r
+			report.Endpoints = slices.Clone(r.Endpoints)
+			f.leader.evidence.Report(node, time.Now(), nil, nil, []forestall.RouterStatus{report})
 			f.applyShares(node, f.leader.localityShares(f.state, node, []forestall.RouterStatus{*r}, time.Now()))
 		}
 		east, west = did[0]/all, did[1]/all
@@ -174,13 +186,13 @@ func TestLocalityRoutingCountsUnresponsiveRouterUntilItsWeightsExpire(t *testing
 	synctest.Test(t, func(t *testing.T) {
 		f := newLocalityFixture(t)
 		f.run(60, map[forestall.NodeID]uint64{"e": 300, "w": 100})
-		of := f.leader.traffic["shop"]
+		routers := f.leader.evidence.RouterTraffic("shop")
 		at := time.Now()
-		of.aggregate(at.Add(routing.NearFor))
+		of := aggregate(f.state, routers, at.Add(routing.NearFor))
 		if part := of.rates["east"] / (of.rates["east"] + of.rates["west"]); math.Abs(part-0.75) > 0.01 {
 			t.Errorf("%.2f of the traffic originates in east", part)
 		}
-		of.aggregate(at.Add(routing.NearFor + 2*time.Second))
+		of = aggregate(f.state, routers, at.Add(routing.NearFor+2*time.Second))
 		if len(of.rates) != 0 || of.confidence != 0 {
 			t.Errorf("after that: %v", of.rates)
 		}

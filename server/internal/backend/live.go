@@ -53,6 +53,8 @@ func (l live) Observed(id forestall.ResourceID) (forestall.Observed, bool) {
 
 func (l live) Waiting(id forestall.OperationID) string { return l.evidence.Waiting(id) }
 
+func (l live) Checks(id forestall.OperationID) []forestall.CanaryCheck { return l.evidence.Checks(id) }
+
 func (l live) Node(id forestall.NodeID) rpc.NodeLive {
 	n, _ := l.evidence.Node(id, time.Now())
 	s := l.raft.State()

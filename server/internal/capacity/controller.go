@@ -16,6 +16,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/internal/provider"
+	"github.com/forestall/forestall/internal/traffic"
 	"github.com/forestall/forestall/scoring/cost"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/facts"
@@ -46,6 +47,7 @@ type Config struct {
 	State   func() fsm.State
 	View    func(fsm.State, time.Time) scheduler.View
 	Routers func(forestall.GroupID) map[forestall.NodeID]forestall.RouterStatus
+	Traffic func(forestall.GroupID) traffic.Group
 	Commit  func(context.Context, ...fsm.Command) error
 	Kept    *keptfiles.Store
 	Reports facts.Reports

@@ -88,7 +88,7 @@ func (c *Controller) measure(s fsm.State, g forestall.Group, memory *groupState)
 	if c.groups[u.Group] = memory; countsRequests(g.Spec) && c.now.Sub(memory.at).Abs() >= loadWindow {
 		routers := c.Routers(u.Group)
 		maps.DeleteFunc(routers, func(n forestall.NodeID, _ forestall.RouterStatus) bool { return !c.connected(n) })
-		memory.read(s, routers, c.now)
+		memory.read(s, c.Traffic(u.Group), routers, c.now)
 	}
 	u.Load, u.LoadHour, u.Served = memory.load.Peaks, memory.load.Hour, memory.served
 	return u

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/traffic"
 	"github.com/forestall/forestall/scoring/cost"
 	"github.com/forestall/forestall/server/fsm"
 )
@@ -62,49 +63,33 @@ func countsRequests(spec forestall.GroupSpec) bool {
 	return spec.Listen.IsHTTP()
 }
 
-// meter derives a group's request rates from the routers' counters.
+// meter derives a group's request rates from its traffic.
 type meter struct {
-	at      time.Time
-	routers map[forestall.NodeID]forestall.RouterStatus
-	load    cost.LoadHistory
-	served  map[string]int
+	at       time.Time
+	totals   traffic.Group
+	measured bool // a router was connected at the last reading
+	load     cost.LoadHistory
+	served   map[string]int
 }
 
-// increase returns the growth of a counter, or 0 if it was reset.
-func increase(is, was uint64) float64 { return float64(max(is, was) - was) }
-
-// read updates the request rates from the current counters of each connected router.
-func (m *meter) read(s fsm.State, routers map[forestall.NodeID]forestall.RouterStatus, now time.Time) {
-	before, seconds := m.routers, now.Sub(m.at).Seconds()
-	m.routers, m.at = routers, now
-	asked, compared := 0.0, false
-	total, failed := map[forestall.ResourceID]float64{}, map[forestall.ResourceID]float64{}
-	for node, status := range routers {
-		was, ok := before[node]
+// read updates the request rates from a reading of the group's traffic. routers are the connected ones.
+func (m *meter) read(s fsm.State, totals traffic.Group, routers map[forestall.NodeID]forestall.RouterStatus, now time.Time) {
+	more, seconds, measured := totals.Since(m.totals), now.Sub(m.at).Seconds(), m.measured
+	m.totals, m.at, m.measured = totals, now, len(routers) > 0
+	for _, status := range routers {
 		if len(status.Unchecked) > 0 { // some traffic bypasses the routers, so the load is unknown
 			m.load = cost.LoadHistory{}
 			return
 		}
-		if !ok || seconds <= 0 {
-			continue
-		}
-		asked, compared = asked+increase(status.Asked, was.Asked), true
-		for _, e := range status.Endpoints {
-			for _, old := range was.Endpoints {
-				if old.Resource == e.Resource {
-					total[e.Resource] += increase(e.Total, old.Total)
-					failed[e.Resource] += increase(e.Failed+e.Errors, old.Failed+old.Errors)
-				}
-			}
-		}
 	}
-	if compared {
-		m.load = m.load.Observe(now, perSecond(asked, seconds))
+	if !measured || !m.measured || seconds <= 0 {
+		return
 	}
-	for id, n := range total {
+	m.load = m.load.Observe(now, perSecond(float64(more.Asked), seconds))
+	for id, c := range more.Resources {
 		r, _ := s.Resource(id)
 		h, _ := s.Host(r.Node)
-		if rate := perSecond(n, seconds); r.Health == forestall.Healthy && failed[id] <= n/100 && rate > m.served[h.Size.Name] {
+		if rate := perSecond(float64(c.Total), seconds); r.Health == forestall.Healthy && c.Lost() <= c.Total/100 && rate > m.served[h.Size.Name] {
 			m.served = with(m.served, h.Size.Name, rate)
 		}
 	}

@@ -119,6 +119,15 @@ func (s *Store) RecordTraffic(m Meta, now time.Time, value float64) {
 	s.record(m, now, value, maxSeries/2)
 }
 
+// RecordRare is like RecordTraffic for a signal that is usually 0. Its series begins with another value.
+func (s *Store) RecordRare(m Meta, now time.Time, value float64) {
+	limit := maxSeries / 2
+	if value == 0 {
+		limit = 0
+	}
+	s.record(m, now, value, limit)
+}
+
 func (s *Store) record(m Meta, now time.Time, value float64, limit int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

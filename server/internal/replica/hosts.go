@@ -45,7 +45,8 @@ func (rep *Replica) commitAsLeader(ctx context.Context, commands ...fsm.Command)
 
 func (rep *Replica) newCapacityController(d Duties, commit func(context.Context, ...fsm.Command) error) *capacity.Controller {
 	cfg := capacity.Config{
-		State: rep.Raft.State, Routers: rep.meteredRouters, Commit: commit, Provider: d.Provider, Servers: rep.Addresses, Log: rep.Log,
+		State: rep.Raft.State, Routers: rep.meteredRouters, Traffic: rep.Evidence.TrafficTotals,
+		Commit: commit, Provider: d.Provider, Servers: rep.Addresses, Log: rep.Log,
 		CA: d.CA, Checked: rep.Evidence.SetProviders, Kept: &rep.Agents.Kept, Reports: rep.Evidence.Observed,
 		View: func(state fsm.State, now time.Time) scheduler.View { return rep.Evidence.View(state, now) },
 	}

@@ -18,6 +18,7 @@ const tones: [Tone, string[]][] = [
       "succeeded",
       "healthy",
       "connected",
+      "pass",
       "passed",
       "passing",
       "verified",
@@ -36,6 +37,7 @@ const tones: [Tone, string[]][] = [
     "warn",
     [
       "degraded",
+      "inconclusive",
       "manual",
       "warning",
       "awaiting_approval",
@@ -58,6 +60,7 @@ const tones: [Tone, string[]][] = [
   [
     "bad",
     [
+      "fail",
       "failed",
       "failing",
       "none active",

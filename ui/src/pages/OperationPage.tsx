@@ -2,6 +2,7 @@ import { Progress, Stack, Text, Title } from "@mantine/core";
 import type { Message } from "../api/client";
 import { useHistory, useOperation } from "../api/queries";
 import { Hint, Loaded, Notice, Page, Panel, To } from "../components/basics";
+import { CanaryChecks } from "../components/CanaryChecks";
 import { Chart, toLine } from "../components/Chart";
 import { OperationTimeline } from "../components/OperationTimeline";
 import { Plan } from "../components/Plan";
@@ -70,7 +71,7 @@ function Comparison({ operation, waiting }: { operation: Message<"Operation">; w
       {canary && (
         <>
           <Text>
-            Release <b>{rollout.artifact}</b> reached {weight}% of the traffic. Steps: {rollout.steps?.join("%, ")}%.
+            Release <b>{rollout.artifact}</b> reached {weight}% of one instance’s traffic. Steps: {rollout.steps?.join("%, ")}%.
           </Text>
           <Progress aria-label="Traffic share of the canary" value={weight} />
           {verdict && (
@@ -80,10 +81,11 @@ function Comparison({ operation, waiting }: { operation: Message<"Operation">; w
           )}
         </>
       )}
+      <CanaryChecks checks={operation.checks} />
       <Loaded query={query}>
         {({ series = [], at }) => {
           const until = Math.min(unix(at), unix(operation.ended_at ?? at) + 30);
-          const own = series.filter((s) => roles.has(s.resource) && (s.times?.[0] ?? Infinity) <= until);
+          const own = series.filter((s) => s.resource && roles.has(s.resource) && (s.times?.[0] ?? Infinity) <= until);
           const signals = [...new Set(own.map((s) => s.signal ?? ""))].filter(
             (name) => name in titles || /^probe\.[^.]+$/.test(name),
           );

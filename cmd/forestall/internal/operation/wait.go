@@ -46,6 +46,9 @@ func follow(ctx context.Context, env *cli.Env, c *client.Client, id string) (las
 			fmt.Fprintln(env.Err, render.StepLine(steps[printed]))
 		}
 		if forestall.OperationState(last.GetState()).Final() {
+			if last.GetRollout() != nil || last.GetError() != "" {
+				render.Checks(env.Err, last)
+			}
 			return cli.Progress{}, nil
 		}
 		step := last.GetStep()

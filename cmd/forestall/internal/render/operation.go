@@ -24,6 +24,7 @@ func Operation(w io.Writer, o *forestallpb.Operation) {
 	for _, s := range o.GetSteps() {
 		fmt.Fprintln(w, StepLine(s))
 	}
+	Checks(w, o)
 }
 
 // OperationSummary draws an operation without its steps.

@@ -21,7 +21,7 @@ func ClientTraffic(history []*forestallpb.HistorySeries) string {
 			latest = max(latest, times[len(times)-1])
 		}
 	}
-	var requests, failed, latency float64
+	var requests, failed, unanswered, rejected, stalled, latency float64
 	for _, s := range history {
 		i := slices.Index(s.GetTimes(), latest)
 		if i < 0 {
@@ -32,15 +32,24 @@ func ClientTraffic(history []*forestallpb.HistorySeries) string {
 			requests += v
 		case "router.errors":
 			failed += v
+		case "router.unanswered":
+			unanswered += v
+		case "router.4xx":
+			rejected += v
+		case "router.stalled":
+			stalled += v
 		case "router.latency": // percentiles cannot be combined, so use the slowest instance
 			latency = max(latency, v)
 		}
 	}
+	waiting := format.If(stalled >= 1, fmt.Sprintf(", %.0f stalled", stalled))
 	if requests == 0 {
-		return ""
+		return format.If(waiting != "", "0.0 requests/s"+waiting)
 	}
 	p95 := time.Duration(latency * float64(time.Second)).Round(10 * time.Microsecond)
-	return fmt.Sprintf("%.1f requests/s, %s %% errors", requests, format.Percent(100*failed/requests)) + format.If(p95 > 0, ", p95 latency up to "+p95.String())
+	return fmt.Sprintf("%.1f requests/s, %s %% errors", requests, format.Percent(100*failed/requests)) +
+		format.If(unanswered > 0, " ("+format.Percent(100*unanswered/requests)+" % unanswered)") +
+		format.If(rejected > 0, ", "+format.Percent(100*rejected/requests)+" % 4xx") + waiting + format.If(p95 > 0, ", p95 latency up to "+p95.String())
 }
 
 // EndpointShare returns three table cells for an endpoint of g: its share of the route's weight as

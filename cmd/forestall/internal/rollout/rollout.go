@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/forestall/forestall/api/client"
@@ -136,13 +135,7 @@ func drawRollout(w io.Writer, r *forestallpb.GetOperationResponse, g *forestallp
 	o := r.GetOperation()
 	format.Facts(w, "release", o.GetRollout().GetArtifact(), "steps", strings.Trim(fmt.Sprint(o.GetRollout().GetSteps()), "[]")+" %", "baseline", baselineStatus(o, g),
 		"clients", render.ClientTraffic(history))
-	shown := proto.CloneOf(o)
-	for _, s := range shown.GetSteps() {
-		if strings.HasPrefix(s.GetMessage(), "pass: ") { // show only the first reason
-			s.Message, _, _ = strings.Cut(s.GetMessage(), "; ")
-		}
-	}
-	render.Operation(w, shown)
+	render.Operation(w, o)
 	if r.GetWaiting() != "" {
 		fmt.Fprintf(w, "waiting: %s\n", r.GetWaiting())
 	}
@@ -150,7 +143,7 @@ func drawRollout(w io.Writer, r *forestallpb.GetOperationResponse, g *forestallp
 	for _, m := range g.GetResources() {
 		release[m.GetId()] = strings.TrimSpace(m.GetArtifact() + format.If(g.GetRevisions() != nil, fmt.Sprint(" revision ", m.GetRevision())))
 	}
-	fmt.Fprintln(w, "\ntraffic")
+	fmt.Fprintln(w, format.If(o.GetChecks() == nil || r.GetWaiting() != "", "\n")+"traffic")
 	var rows [][]string
 	for _, e := range g.GetRoute().GetEndpoints() {
 		rows = append(rows, append([]string{"  " + e.GetResource(), release[e.GetResource()]}, render.EndpointShare(g, e)...))

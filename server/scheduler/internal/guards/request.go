@@ -161,7 +161,8 @@ func rollbackTargetValid(k *situation.Group, p situation.Proposal) forestall.Gua
 	case m.Claim != "":
 		return situation.NewGuard("destination", false, fmt.Sprintf("%s is in use by operation %s", m.ID, m.Claim), limit, "wait for the end of "+string(m.Claim))
 	}
-	return situation.NewGuard("destination", m.Phase == forestall.Quarantine && m.Health == forestall.Healthy, fmt.Sprintf("%s is %s/%s", m.ID, m.Phase, m.Health), limit, lifts)
+	works := m.Health == forestall.Healthy || m.Stopped && m.Health != forestall.HealthFailed && k.AgentAvailable(m)
+	return situation.NewGuard("destination", m.Phase == forestall.Quarantine && works, fmt.Sprintf("%s is %s/%s", m.ID, m.Phase, m.Health), limit, lifts)
 }
 
 // StandbyValid checks that an operator has chosen a standby that may be promoted.

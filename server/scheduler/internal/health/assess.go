@@ -88,7 +88,8 @@ func justServing(r *forestall.Resource, v situation.View, now time.Time) bool {
 // downOnPurpose reports whether r is being restarted, has moved to a node that has not reported yet,
 // or is stopped. A stopped resource that should run is assessed only if its host may be lost.
 func downOnPurpose(r *forestall.Resource, op *forestall.Operation, stopping bool, v situation.View) bool {
-	return r.ID == fsm.Restarting(*op) || r.ID == op.Source && op.Relocates() && op.NoReturn || r.Stopped && (stopping || !v.Seen[r.ID].Silent)
+	return r.ID == fsm.Restarting(*op) || r.ID == op.Source && op.Relocates() && op.NoReturn || r.Stopped &&
+		(stopping || r.Phase == forestall.Quarantine || !v.Seen[r.ID].Silent)
 }
 
 // mayBecomeWriter reports whether a failover could promote the standby p, or is about to.

@@ -61,7 +61,7 @@ func requestedRound(k *situation.Group, p situation.Proposal) situation.Proposal
 }
 
 // NextRound proposes the next replacement of a rollout. source and env are optional. A rollback reuses
-// the quarantined instances that still run, until one of its rounds fails.
+// the quarantined instances that have not failed, until one of its rounds fails.
 func NextRound(k *situation.Group, progress forestall.RolloutProgress, source *situation.Member, env forestall.EnvironmentID) situation.Proposal {
 	p := situation.Proposal{Act: true, Kind: forestall.Rollout, Source: cmp.Or(source, nextOutdated(k, progress))}
 	if p.Source == nil {
@@ -70,8 +70,9 @@ func NextRound(k *situation.Group, progress forestall.RolloutProgress, source *s
 	env = cmp.Or(env, p.Source.Environment)
 	if (progress.Undo || progress.Reverting != "") && progress.Failures == 0 && !k.In.Status.Worker { // a quarantined worker is being stopped
 		for _, m := range k.Quarantined {
-			runs := m.Health == forestall.Healthy && k.AgentAvailable(m) && m.Seen.Running == "yes" && k.HoldOnNode(m.Environment, m.Node) == nil
-			if runs && m.Version() == progress.Target() && m.Environment == env && (p.Destination == nil || m.PhaseSince.After(p.Destination.PhaseSince)) {
+			works := m.Health == forestall.Healthy && m.Seen.Running == "yes" || m.Stopped && m.Health != forestall.HealthFailed
+			usable := works && k.AgentAvailable(m) && k.HoldOnNode(m.Environment, m.Node) == nil
+			if usable && m.Version() == progress.Target() && m.Environment == env && (p.Destination == nil || m.PhaseSince.After(p.Destination.PhaseSince)) {
 				p.Destination = m
 			}
 		}

@@ -8,8 +8,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/traffic"
 	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/operation"
 )
 
 func TestClientErrorsAreDetectedWhenDestinationHasAllTraffic(t *testing.T) {
@@ -57,7 +59,7 @@ func TestClientErrorsAreDetectedWhenDestinationHasAllTraffic(t *testing.T) {
 				now := noon.Add(time.Duration(second) * time.Second)
 				seen.Tick(s, now)
 				seen.Report("e1", now, nil, nil, []forestall.RouterStatus{{Group: "shop", Endpoints: []forestall.EndpointStatus{src, dst}}})
-				v = l.verdict(s, op, l.cfg.Seen.Routers(op.Group), now)
+				v = l.verdict(s, op, &operation.View{}, now)
 			}
 			if (v.Judgement == forestall.Fail) != c.fail || !strings.Contains(v.Why, c.why) {
 				t.Errorf("%s, %s: %s: %s", kind, name, v.Judgement, v.Why)
@@ -76,12 +78,12 @@ func TestCanaryWithoutClientsIsUntestedOnlyIfTheOthersHaveSome(t *testing.T) {
 		"requests for the old release": {src: forestall.EndpointStatus{Total: 3}, untested: true},
 		"requests for both":            {src: forestall.EndpointStatus{Total: 3}, dst: forestall.EndpointStatus{Total: 1}},
 	} {
-		var clients clientErrors
+		var clients clientChecks
 		c.src.Resource, c.dst.Resource = "shop-1", "shop-2"
-		for _, endpoints := range [][]forestall.EndpointStatus{{{Resource: "shop-1"}}, {c.src, c.dst}} {
-			clients.observe(map[forestall.NodeID]forestall.RouterStatus{"e1": {Endpoints: endpoints}}, forestall.Operation{Destination: "shop-2", Step: "ramp-25", Weight: 25})
-		}
-		if v := clients.apply(forestall.Verdict{Judgement: forestall.Pass}, 1); v.Untested != c.untested {
+		st := forestall.RouterStatus{Endpoints: []forestall.EndpointStatus{c.src, c.dst}}
+		seen := &operation.View{Routers: map[forestall.NodeID]forestall.RouterStatus{"e1": st}}
+		clients.observe(forestall.Operation{Destination: "shop-2", Step: "ramp-25", Weight: 25}, traffic.Between(&forestall.RouterStatus{}, &st), seen, nil, noon)
+		if v := clients.apply(forestall.Verdict{Judgement: forestall.Pass}, nil); v.Untested != c.untested {
 			t.Errorf("%s: %+v", name, v)
 		}
 	}

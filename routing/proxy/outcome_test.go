@@ -1,0 +1,196 @@
+package proxy
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/forestall/forestall/api/forestall"
+)
+
+// scripted responds as the header Script says: with each status, "length", "events", pause, "data" or "crash" in it.
+func scripted(w http.ResponseWriter, r *http.Request) {
+	_, _ = io.Copy(io.Discard, r.Body)
+	for step := range strings.FieldsSeq(r.Header.Get("Script")) {
+		var status int
+		if pause, err := time.ParseDuration(step); err == nil {
+			select {
+			case <-time.After(pause):
+			case <-r.Context().Done():
+				panic(http.ErrAbortHandler)
+			}
+		} else if _, err := fmt.Sscan(step, &status); err == nil {
+			w.WriteHeader(status)
+		}
+		switch step {
+		case "length":
+			w.Header().Set("Content-Length", "3")
+		case "events":
+			w.Header().Set("Content-Type", "text/event-stream")
+		case "data":
+			_, _ = io.WriteString(w, "x")
+			w.(http.Flusher).Flush()
+		case "crash":
+			panic(http.ErrAbortHandler)
+		}
+	}
+}
+
+// play sends a request for a script, and reads the response for at most patience.
+func play(c *http.Client, path, script string, patience time.Duration) {
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	defer cancel()
+	req, _ := http.NewRequestWithContext(ctx, http.MethodPost, "http://router"+path, strings.NewReader("body"))
+	req.Header.Set("Script", script)
+	if res, err := c.Do(req); err == nil {
+		_, _ = io.Copy(io.Discard, res.Body)
+		_ = res.Body.Close()
+	}
+}
+
+// eachVersion runs f for all pairs of HTTP versions.
+func eachVersion(t *testing.T, f func(*testing.T, *Proxy, *http.Client, *prometheus.Registry)) {
+	for _, protocol := range []string{forestall.ProtocolHTTP, forestall.ProtocolHTTP2} {
+		for _, major := range []int{1, 2} {
+			t.Run(fmt.Sprint(major, " to ", protocol), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					registry := prometheus.NewPedanticRegistry()
+					p, client := routeInMemory(t, Config{Metrics: registry}, protocol, scripted)
+					client.Transport.(*http.Transport).Protocols = onlyHTTP(major)
+					f(t, p, client, registry)
+				})
+			})
+		}
+	}
+}
+
+func TestEachRequestHasOneFinalOutcome(t *testing.T) {
+	const timeout = 5 * time.Second
+	for name, c := range map[string]struct {
+		usual, script string // usual is the script of earlier requests for the same path
+		busy          bool   // the endpoint serves a static file meanwhile
+		patience      time.Duration
+		status, want  string
+	}{
+		"a page":                        {"", "201", false, timeout, "201", "completed"},
+		"a missing page":                {"", "404", false, timeout, "404", "completed"},
+		"an error":                      {"", "500", false, timeout, "500", "failed"},
+		"a crash":                       {"", "crash", false, timeout, "502", "failed"},
+		"a truncated page":              {"", "201 data 1s crash", false, timeout, "201", "failed"},
+		"everything hangs":              {"", "1h", false, timeout, "none", "unanswered"},
+		"one page hangs":                {"20ms", "1h", true, timeout, "none", "unanswered"},
+		"a page hangs halfway":          {"data", "201 data 1h", true, timeout, "201", "unanswered"},
+		"a download hangs":              {"", "length 201 data 1h", false, timeout, "201", "unanswered"},
+		"a user cancels":                {"20ms", "1h", false, timeout / 10, "none", "abandoned"},
+		"a user cancels a slow report":  {"8s", "8s", false, timeout, "none", "abandoned"},
+		"a user cancels a download":     {"", "length 201 data 3s data 3s data", false, timeout, "201", "abandoned"},
+		"a long poll ends":              {"", "50s 204", false, time.Minute, "204", "completed"},
+		"a client ends a long poll":     {"25s", "1h", false, 30 * time.Second, "none", "abandoned"},
+		"a long poll that never ends":   {"", "1h", true, 30 * time.Second, "none", "abandoned"},
+		"a client ends an event stream": {"", "events data 1h", false, time.Minute, "200", "completed"},
+		"a client ends another stream":  {"", "201 data 1h", false, time.Minute, "201", "abandoned"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			eachVersion(t, func(t *testing.T, p *Proxy, client *http.Client, registry *prometheus.Registry) {
+				for i := 0; i < 10 && c.usual != ""; i++ {
+					play(client, fmt.Sprint("/item/", i), c.usual, time.Hour)
+				}
+				var over atomic.Bool
+				go func() {
+					for c.busy && !over.Load() {
+						play(client, "/logo", "100ms", time.Hour)
+					}
+				}()
+				play(client, "/item/99", c.script, c.patience)
+				over.Store(true)
+				time.Sleep(time.Second)
+				e := counts(t, p, "a")
+				if lost := e.Failed+e.Errors == 1; lost != (c.want == "failed" || c.want == "unanswered") || e.Served+e.Errors+e.Failed+e.Abandoned != e.Total {
+					t.Fatalf("%+v", e)
+				}
+				want := fmt.Sprintf("requests_total{group=\"shop\",outcome=%q,status=%q} 1\n", c.want, c.status)
+				if got := scrape(t, registry); !strings.Contains(got, want) {
+					t.Errorf("no %s in %.300s", want, got[strings.Index(got, "requests_total{")+1:])
+				}
+			})
+		})
+	}
+}
+
+func TestOpenRequestsShowWhetherTheyAdvance(t *testing.T) {
+	eachVersion(t, func(t *testing.T, p *Proxy, client *http.Client, _ *prometheus.Registry) {
+		go play(client, "/download", strings.Repeat("data 1s ", 20), time.Minute)
+		go play(client, "/events", "events data 1h", time.Minute)
+		go play(client, "/page", "1h", time.Minute)
+		time.Sleep(10 * time.Second)
+		if e := counts(t, p, "a"); e.Open != 3 || e.Advancing != 1 || e.Stalled != 1 {
+			t.Errorf("%+v", e)
+		}
+		time.Sleep(time.Minute)
+	})
+}
+
+func TestSlowUploadIsNotTheFaultOfTheEndpoint(t *testing.T) {
+	eachVersion(t, func(t *testing.T, p *Proxy, client *http.Client, _ *prometheus.Registry) {
+		body, source := io.Pipe()
+		time.AfterFunc(time.Minute, func() { source.CloseWithError(io.ErrUnexpectedEOF) })
+		if res, err := client.Post("http://router/", "", body); err == nil {
+			t.Error(res.Status, res.Body.Close())
+		}
+		time.Sleep(2 * time.Second)
+		if e := counts(t, p, "a"); e.Failed != 0 || e.Abandoned != 1 {
+			t.Errorf("%+v", e)
+		}
+	})
+}
+
+func TestRelayedHTTPRequestsHaveOutcomes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, client := routeInMemory(t, Config{}, forestall.ProtocolTCP, scripted)
+		client.Transport.(*http.Transport).Protocols = onlyHTTP(1)
+		for _, script := range []string{"200", "404", "500", "1h"} {
+			play(client, "/", script, 5*time.Second)
+		}
+		time.Sleep(time.Second)
+		if e := counts(t, p, "a"); e.Total != 1 || e.Served != 2 || e.Rejected != 1 || e.Errors != 1 || e.Unanswered != 1 {
+			t.Errorf("%+v", e)
+		}
+	})
+}
+
+func TestRefusedDatabaseSessionsCountAsFailed(t *testing.T) {
+	const startup = "\x00\x00\x00\x10\x00\x03\x00\x00user\x00a\x00\x00"
+	for name, c := range map[string]struct {
+		protocol, response string
+		failed             uint64
+	}{
+		"PostgreSQL is full": {forestall.ProtocolPostgres, string(fatal("53300", "too many clients")), 1},
+		"a wrong password":   {forestall.ProtocolPostgres, string(fatal("28P01", "wrong password")), 0},
+		"MySQL is full":      {forestall.ProtocolTCP, "\x07\x00\x00\x00\xff\x10\x04Full", 1},
+		"Redis is full":      {forestall.ProtocolTCP, "-ERR max number of clients reached\r\n", 1},
+		"a wrong command":    {forestall.ProtocolTCP, "-ERR unknown command\r\n", 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			m := newHTTPFixture(t, "a")
+			r := m.proxy.Routes()[0]
+			r.Version, r.Listen.Protocol = 2, c.protocol
+			noError(t, m.proxy.Apply(t.Context(), r))
+			m.backends[0].response.Store(&c.response)
+			conn, err := m.net.Host("client").Dial("router:80", time.Second)
+			noError(t, err)
+			_, _ = io.WriteString(conn, startup)
+			got, _ := io.ReadAll(conn)
+			if noError(t, conn.Close()); !strings.HasPrefix(string(got), c.response) || counts(t, m.proxy, "a").Failed != c.failed {
+				t.Errorf("%s: %q, %+v", name, got, counts(t, m.proxy, "a"))
+			}
+		})
+	}
+}
