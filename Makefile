@@ -28,7 +28,7 @@ GENERATED := api/forestallpb/*.pb.go api/forestallpb/*.pb.gw.go api/openapi/open
 # Checksums of the generators' inputs and outputs.
 SUMS      := sha256sum api/proto/forestall/v1/*.proto server/fsm/wire/*.proto buf*.yaml tools/go.sum tools/package-lock.json tools/protoc-gen-openapi/*.go $(GENERATED) | LC_ALL=C sort -k 2
 
-LONG  := deps build race fuzz bitrot mutants sim sim-availability sim-fleets sim-harm storm replay upgrade-test clients smoke test-field jepsen
+LONG  := deps build race fuzz bitrot mutants sim sim-availability sim-fleets sim-harm storm replay upgrade-test clients smoke test-web test-field jepsen
 LONG  += test-stalls test-partial-faults test-existing test-podman test-programs test-vm test-signals test-remedies test-sentinel test-redis test-backup test-takeover test-precursors test-prediction test-cost test-packages test-monitoring test-security sim-federation jepsen-federation
 
 .PHONY: check-long race fuzz-short wire-corpus upgrade-test jepsen jepsen-short sim sim-tell help help-all deps bench-deps build fuzz generate generate-check smoke clients demo demo-db bench-failover
@@ -233,6 +233,11 @@ docs: build ## Generate the configuration, CLI, metrics and rules references and
 
 docs-check: build ## Fail if the generated references are out of date
 	go run ./internal/spec/docgen -check
+
+.PHONY: test-web
+test-web: build ## Roll out good and bad releases of a site with nginx and PHP-FPM (root)
+	@tools/unstarted.sh /usr/sbin/nginx:nginx-light:nginx /usr/sbin/php-fpm8.2:php8.2-fpm:php8.2-fpm
+	go test -vet=off -tags grpcnotrace,smoke,web -count=1 -v -parallel 5 -run '^TestWebSite' ./test/smoke
 
 smoke: test/smoke/testdata/grpc-js/node_modules/.stamp ## Run the built programs end to end (needs build)
 	go test -vet=off -tags grpcnotrace,smoke -count=1 -timeout 20m $(SMOKE) ./test/smoke/...

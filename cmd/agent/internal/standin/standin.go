@@ -83,7 +83,8 @@ func Run(ctx context.Context, updates *json.Decoder, cfg Config) error {
 	s.listeners.CloseUnused()
 	limit, cancel := context.WithTimeout(serving, FinishWithin)
 	defer cancel()
-	s.router.Release(limit, func(forestall.GroupID) bool { return true })
+	left := s.router.Release(limit, func(forestall.GroupID) bool { return true })
+	defer s.Router.Log.Info("the stand-in has stopped", "unfinished_requests", left)
 	stop()
 	return errors.Join(err, <-stopped)
 }

@@ -1,0 +1,64 @@
+//go:build smoke
+
+package smoke
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/forestall/forestall/internal/host/local"
+	"github.com/forestall/forestall/internal/localcluster"
+)
+
+// TestAgentRestartFailsNoRequest restarts the only router twice, under load and with a slow request.
+func TestAgentRestartFailsNoRequest(t *testing.T) {
+	t.Parallel()
+	check := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	c, listen := up(t, localcluster.Config{Agents: map[string]string{"e1": "east"}}), port(t)
+	serve(t, c, listen, strings.Replace(shop(t, "shop", listen, "e1", "prediction: off"), "nodes:", "protocol: http, nodes:", 1))
+	agent, finish := c.Agents["e1"], load(t, c.Dir, listen)
+	for starts := 2; starts <= 3; starts++ {
+		slow, err := net.Dial("tcp", listen)
+		check(err)
+		_, err = io.WriteString(slow, "GET /healthz HTTP/1.1\r\nHost: shop\r\nContent-Length: 2\r\n\r\n1")
+		check(errors.Join(err, slow.SetDeadline(time.Now().Add(time.Minute)), agent.Signal(syscall.SIGTERM)))
+		wait(t, 2*time.Second)
+		_, err = io.WriteString(slow, "2")
+		check(err)
+		res, err := http.ReadResponse(bufio.NewReader(slow), nil)
+		if check(err); res.StatusCode != http.StatusOK {
+			t.Errorf("the open request got %s", res.Status)
+		}
+		_, err = agent.Wait(time.Minute)
+		check(errors.Join(err, res.Body.Close(), slow.Close()))
+		if ok, err := shopResponds(t.Context(), listen); !ok {
+			t.Errorf("between two agents: %v", err)
+		}
+		check(agent.Start())
+		check(local.Until(t.Context(), time.Minute, "the next agent", func(context.Context) (bool, error) {
+			return strings.Count(agent.Output(), "agent started") == starts, nil
+		}))
+	}
+	check(local.Until(t.Context(), time.Minute, "both stand-ins to exit", func(context.Context) (bool, error) {
+		return strings.Count(agent.Output(), "the stand-in has stopped") == 2, nil
+	}))
+	if ok, err := shopResponds(t.Context(), listen); !ok {
+		t.Errorf("through the new agent: %v", err)
+	}
+	if got := finish(); got.Failed > 0 || got.OK == 0 {
+		t.Errorf("%+v", got)
+	}
+}
