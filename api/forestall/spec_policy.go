@@ -139,7 +139,7 @@ type Ramp struct {
 	Steps []int `json:"steps,omitempty"`
 	// Soak is the duration of each step. Default: 30s.
 	Soak Duration `json:"soak,omitempty"`
-	// MaxErrors is the percentage of failed connections, or of additional HTTP 5xx responses,
+	// MaxErrors is the percentage of additional failed requests, or of unanswered ones,
 	// at the destination above which the move is rolled back. Default: 1.
 	MaxErrors float64 `json:"max_errors,omitempty"`
 	// MaxLatency is the ratio of destination to source latency above which the move is

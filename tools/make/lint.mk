@@ -4,6 +4,8 @@ LINT := go tool -modfile=tools/lint/go.mod
 # vet runs go vet and staticcheck on packages $2, with the additional build tag $1. Only go vet checks $3.
 vet = go vet -tags grpcnotrace,$1 $2 $3 && GOGC=400 $(LINT) staticcheck -tags grpcnotrace,$1 $2
 
+TEST_TAGS := smoke,web
+
 # Both linters analyze every dependency from source, and the EC2 SDK has 568,000 lines. The code
 # that uses it is therefore linted only if it, the SDK or the linters differ from tools/lint/ec2.sum.
 EC2      := ./cmd/provider-ec2 ./internal/provider/ec2
@@ -12,7 +14,7 @@ EC2_SUMS  = { git grep -l --untracked -e '^//go:build ec2' -- '*.go'; ls interna
 
 lint: tools/node_modules/.stamp ## Check Go and .proto files: vet, staticcheck, gofumpt, buf lint
 	@packages=$$(go list -tags grpcnotrace,smoke ./... | grep -vxFf <(go list -find $(EC2) ./api/forestallpb)); \
-		echo "lint: go vet and staticcheck"; $(call vet,smoke,$$packages,./api/forestallpb)
+		echo "lint: go vet and staticcheck"; $(call vet,$(TEST_TAGS),$$packages,./api/forestallpb)
 	@sums=$$($(EC2_SUMS)); if [ "$$sums" != "$$(cat tools/lint/ec2.sum)" ]; then \
 		echo "lint: the EC2 provider has changed; linting it takes minutes, and updates tools/lint/ec2.sum"; \
 		$(call vet,ec2,$(EC2) ./server/internal/capacity) || exit; \

@@ -68,6 +68,8 @@ func metricRows(root ast.Node) (rows []string, _ error) {
 			kind, name, help, labels = "gauge", literal(call.Args[0]), literal(call.Args[1]), literals(call.Args[2])
 			if strings.HasSuffix(name, "_total") {
 				kind = "counter"
+			} else if strings.HasSuffix(name, "_seconds") {
+				kind = "histogram"
 			}
 		case m[2] == "Vec":
 			labels = literals(call.Args[1])
