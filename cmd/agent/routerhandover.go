@@ -23,7 +23,8 @@ import (
 func routerConfig(cfg agent.Config, log *slog.Logger) proxy.Config {
 	issued := tlsx.WorkloadIn(cfg.DataDir)
 	return proxy.Config{
-		Node: cfg.Node, CertFile: issued.PairFile(), CAFile: issued.CAFile(), Addresses: cfg.Addresses(), PermitFile: cfg.PermitFile, AccessLog: cfg.AccessLog, Log: log,
+		Node: cfg.Node, CertFile: issued.PairFile(), CAFile: issued.CAFile(), Addresses: cfg.Addresses(), PermitFile: cfg.PermitFile,
+		AccessLog: cfg.AccessLog, AddressFile: filepath.Join(cfg.DataDir, "addresses.json"), Log: log,
 	}
 }
 

@@ -107,6 +107,14 @@ func TestCanaryIsJudgedByItsClients(t *testing.T) {
 	}
 }
 
+func TestOneVerySlowPageFailsACanary(t *testing.T) {
+	for seed := range uint64(10) {
+		if got := rollOut(rand.New(rand.NewPCG(seed, 0)), 100, good, always(4*time.Second, 0.03)); got != "latency" {
+			t.Errorf("seed %d: ended by %q", seed, got)
+		}
+	}
+}
+
 func TestResetCountersShowNoTraffic(t *testing.T) {
 	status := func(m forestall.MirrorStats) *forestall.RouterStatus {
 		return &forestall.RouterStatus{Endpoints: []forestall.EndpointStatus{{Resource: "a", Copies: &m}}}

@@ -9,13 +9,22 @@ import (
 
 const (
 	// Slow requests come in bursts, so each window counts once. One in which the canary is twice as slow
-	// gives a point, and one in which it is four times as slow two. A good one takes two away.
+	// gives a point, and one in which it is far slower two. A good one takes two away.
 	window     = 10 * time.Second
 	slowPoints = 6
-	// slowTolerance is the share of the requests that may be slower.
-	slowTolerance = 0.1
-	// firstSlow is the first entry of LatencyCounts that can count as slow, from 16 ms.
-	firstSlow = 5
+)
+
+// slower is a way in which a canary can be slow: the share tolerance of its requests may be slower by the
+// given number of doublings. The entries of LatencyCounts before first are never slow.
+type slower struct {
+	doublings, first int
+	tolerance        float64
+}
+
+var (
+	twice     = slower{1, 5, 0.1} // from 16 ms
+	fourTimes = slower{2, 5, 0.1}
+	onePage   = slower{4, 9, 0.005} // from 256 ms
 )
 
 // slowness finds a canary that stays far slower than its peers.
@@ -31,7 +40,7 @@ func describe(c forestall.LatencyCounts) string {
 		return "no requests"
 	}
 	at := func(q float64) time.Duration { return max(c.Quantile(q), time.Millisecond).Round(time.Millisecond) }
-	return fmt.Sprintf("p50 %s, p95 %s", at(0.5), at(0.95))
+	return fmt.Sprintf("p50 %s, p99 %s", at(0.5), at(0.99))
 }
 
 // from returns the share of the requests in entry first or later.
@@ -45,15 +54,15 @@ func from(c *forestall.LatencyCounts, first int) (s share) {
 }
 
 // chance returns the lowest probability, over all limits, that as many of the canary's requests exceed a
-// limit that is doubled the given number of times, as the peers' requests exceed the limit itself.
-func (s *slowness) chance(doublings int) float64 {
+// limit that is doubled as how describes, as the peers' requests exceed the limit itself.
+func (s *slowness) chance(how slower) float64 {
 	lowest := 1.0
-	for first := firstSlow; first < len(s.canary); first++ {
+	for first := how.first; first < len(s.canary); first++ {
 		slow := from(&s.canary, first)
-		if slow.rate() <= slowTolerance {
+		if slow.rate() <= how.tolerance {
 			break
 		}
-		lowest = min(lowest, slow.chance(from(&s.peers, first-doublings), slowTolerance))
+		lowest = min(lowest, slow.chance(from(&s.peers, first-how.doublings), how.tolerance))
 	}
 	return lowest
 }
@@ -68,8 +77,8 @@ func (s *slowness) add(canary, peers forestall.LatencyCounts, now time.Time) {
 	if now.Sub(s.since) < window || s.points >= slowPoints {
 		return
 	}
-	switch chance, requests := s.chance(1), from(&s.canary, 0).all; {
-	case s.warm && s.chance(2) <= likely:
+	switch chance, requests := min(s.chance(twice), s.chance(onePage)), from(&s.canary, 0).all; {
+	case s.warm && min(s.chance(fourTimes), s.chance(onePage)) <= likely:
 		s.points += 2
 	case chance <= likely:
 		s.points++
@@ -85,7 +94,7 @@ func (s *slowness) result() forestall.Judgement {
 	switch {
 	case s.points >= slowPoints:
 		return forestall.Fail
-	case s.points > 0 || s.chance(1) <= likely:
+	case s.points > 0 || min(s.chance(twice), s.chance(onePage)) <= likely:
 		return forestall.Inconclusive
 	}
 	return forestall.Pass

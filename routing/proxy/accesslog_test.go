@@ -16,7 +16,7 @@ func TestAccessLogSurvivesRotationAndOmitsTheQuery(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		file := filepath.Join(t.TempDir(), "access.log")
 		_, client := routeInMemory(t, Config{AccessLog: file}, forestall.ProtocolHTTP, scripted)
-		for _, c := range [][2]string{{"1h", "unanswered"}, {"404", "completed"}} {
+		for _, c := range [][2]string{{"1h", "abandoned"}, {"404", "completed"}} {
 			play(client, "/a%0Ab?token=secret", c[0], 5*time.Second)
 			time.Sleep(time.Second)
 			line, err := os.ReadFile(file)

@@ -5,15 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/netip"
-	"slices"
 	"strings"
-	"time"
 
 	"github.com/forestall/forestall/api/forestall"
-	"github.com/forestall/forestall/internal/net/listeners"
 	"github.com/forestall/forestall/internal/net/netallow"
-	"github.com/forestall/forestall/routing/internal/lastaddr"
 )
 
 // restriction holds a route as it was received, and an error for any file or address in it
@@ -79,29 +74,6 @@ func (p *Proxy) listen(ctx context.Context, address string) (net.Listener, error
 		return nil, fmt.Errorf("listen.address: %w", err)
 	}
 	return p.cfg.Listen(address)
-}
-
-// newDialer returns the default of Config.Dial.
-func newDialer() *lastaddr.Dialer {
-	const keepAlive = listeners.KeepAliveSeconds * time.Second
-	return &lastaddr.Dialer{
-		LookUp: func(ctx context.Context, host string) ([]netip.Addr, error) {
-			return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
-		},
-		Connect: func(ctx context.Context, address, resolved string) (net.Conn, error) {
-			d := net.Dialer{Control: netallow.Control(ctx, address), KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: keepAlive, Interval: keepAlive, Count: -1}}
-			return d.DialContext(ctx, "tcp", resolved)
-		},
-	}
-}
-
-// resolveAhead resolves the addresses of r in the background, if this node routes to them.
-func (p *Proxy) resolveAhead(r forestall.Route) {
-	for _, e := range r.Endpoints {
-		if p.names != nil && p.cfg.Addresses.Connect.MayPermit(e.Address) && (len(r.Listen.Nodes) == 0 || slices.Contains(r.Listen.Nodes, p.cfg.Node)) {
-			p.names.Prepare(e.Address)
-		}
-	}
 }
 
 // dialAllowed connects to an endpoint if the node permits the address that it resolves to.

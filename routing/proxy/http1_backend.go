@@ -64,7 +64,9 @@ func (x *exchange) sendHTTP1() error {
 	sent, carried := time.Now(), x.writeRequest()
 	err := c.AwaitResponse()
 	if err == nil {
-		err = x.readResponse()
+		if err = x.readResponse(); err == nil && reused && x.res.Close && x.res.StatusCode < http.StatusBadRequest {
+			x.e.idle.noteNotice()
+		}
 		if err != nil || !reused || x.res.StatusCode != http.StatusRequestTimeout || !r.safeToRepeat() || time.Since(sent) >= closeRace {
 			return err
 		}

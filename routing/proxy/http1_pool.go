@@ -16,7 +16,7 @@ const (
 	maxConnAge = time.Minute
 	// distrustFor is how long requests that cannot be repeated get new connections, after an endpoint has closed
 	// one without notice. It may do that again just when such a request arrives.
-	distrustFor = time.Minute
+	distrustFor = 24 * time.Hour
 )
 
 // backendConn is an HTTP/1 connection to an endpoint.
@@ -35,6 +35,7 @@ type idlePool struct {
 	sweeper  *time.Timer    // nil unless a sweep is due
 	open     bool           // it takes connections
 	closedAt time.Time      // see distrustFor
+	noticeAt time.Time      // see noteNotice
 }
 
 // newBackendConn begins to use HTTP/1 on the new connection of l.
@@ -88,13 +89,23 @@ func (p *idlePool) noteClosed() {
 	p.closedAt = time.Now()
 }
 
+// noteNotice records that the endpoint has ended a reused connection with "Connection: close". A worker that
+// exits does that, and then closes its idle connections. So none of the present ones is used again.
+func (p *idlePool) noteNotice() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.noticeAt = time.Now()
+	p.closeUnusedSince(p.noticeAt)
+}
+
 // put keeps c for another request, or returns false.
 func (p *idlePool) put(c *backendConn) bool {
 	c.Release()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	c.lastUsed = time.Now()
-	if !p.open || c.lastUsed.Sub(c.opened) > maxConnAge || c.Buffered() > 0 || !c.rt.p.idleConns.Take(&c.rt.idleConns) {
+	outdated := c.lastUsed.Sub(c.opened) > maxConnAge || c.opened.Before(p.noticeAt)
+	if !p.open || outdated || c.Buffered() > 0 || !c.rt.p.idleConns.Take(&c.rt.idleConns) {
 		return false
 	}
 	if p.conns = append(p.conns, c); p.sweeper == nil {

@@ -90,7 +90,7 @@ func (r *request) prepare() {
 		h["User-Agent"] = nil // stops net/http from adding its own
 	}
 	r.kind, r.due = pace.KindOf(r.Method, r.target), !r.grpc
-	r.atWill = header(h, "Accept") == eventStream || strings.Contains(header(h, "Prefer"), "wait=")
+	r.atWill = header(h, "Accept") == eventStream || strings.Contains(header(h, "Prefer"), "wait=") || pace.Waits(r.target)
 	if r.upload = r.client.upload(); r.upload != nil && r.ProtoMajor == 2 && r.ContentLength < 0 {
 		r.upload.gather()
 	}

@@ -71,19 +71,21 @@ type request struct {
 // serve responds to r.
 func (r *request) serve() {
 	r.began, r.grpc = time.Now(), r.ProtoMajor == 2 && isGRPC(r.Header)
-	if !r.findSite() {
+	if r.from.Header = r.conn.start.peer; !r.findSite() {
+		r.conn.port.p.logAccess("", refused, r.began, r.entry())
 		return
 	}
 	rt := r.rt
 	if rt.redirectsTo != nil {
 		rt.redirectsTo.redirect(r)
+		r.record(served)
 		return
 	}
 	rt.requests.Add(1)
 	extra, ok := r.conn.slot.enter(rt)
 	if !ok {
 		r.closeConn = true
-		rt.countRefusal("limit")
+		rt.countRefusal(atLimit)
 		r.reject(http.StatusServiceUnavailable, "the router has too many open connections and requests for this group; try again later")
 		r.record(refused)
 		return
@@ -179,7 +181,7 @@ func (r *request) deliverChunk(x *exchange) (how outcome, over bool) {
 		return how, true
 	}
 	if x.http2 != nil && x.stall == nil && r.sent > chunkSize {
-		x.stall = &stallWatch{rt: r.rt, exceed: func() { x.interrupt("limit") }}
+		x.stall = &stallWatch{rt: r.rt, exceed: func() { x.interrupt(atLimit) }}
 	}
 	x.stall.set(true)
 	if r.client.write(chunk[:n]) != nil {
@@ -240,11 +242,15 @@ func (r *request) record(how outcome) {
 	if how == abandoned && r.endless { // the normal end of a stream
 		how = served
 	}
+	r.rt.ended(how, r.began, r.entry())
+}
+
+func (r *request) entry() accesslog.Entry {
 	e := accesslog.Entry{Status: r.status, GRPC: r.grpcStatus}
-	if r.rt.p.accessLog != nil {
+	if r.conn.port.p.accessLog != nil {
 		e.Resource, e.Client, e.Protocol, e.Method, e.Host = string(r.resource), r.from.Source.String(), r.Proto, r.Method, r.Host
 		e.Bytes, e.Attempts = r.sent, int(r.attempts.Load())
 		e.Path, _, _ = strings.Cut(targetOf(r.Request), "?") // a query may hold secrets
 	}
-	r.rt.ended(how, r.began, e)
+	return e
 }

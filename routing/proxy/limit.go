@@ -8,6 +8,9 @@ import (
 	"github.com/forestall/forestall/routing/internal/quota"
 )
 
+// atLimit is the reason for refusing a client above the limits.
+const atLimit = "limit"
+
 const (
 	// maxStalledStreams limits the HTTP/2 streams whose reader has taken nothing for stalledAfter. Each
 	// holds up to streamWindow bytes in the agent, whereas the kernel holds the data of a connection.

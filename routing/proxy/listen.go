@@ -127,8 +127,8 @@ func (rt *route) refuse(c net.Conn, reason string, began time.Time) {
 	reset(c)
 }
 
-func (rt *route) countRefusal(reason string) {
-	if rt.p.refused.WithLabelValues(string(rt.group), reason).Inc(); reason == "limit" {
+func (rt *route) countRefusal(label string) {
+	if rt.p.refused.WithLabelValues(string(rt.group), label).Inc(); label == atLimit {
 		rt.limited.Add(1)
 	}
 }

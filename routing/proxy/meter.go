@@ -48,8 +48,7 @@ func (rt *route) newMeter(l *link) *meter {
 	defer t.mu.Unlock()
 	if dialled < 0 { // the connection is reused
 		dialled = t.rtt
-	}
-	if t.rtt == 0 || dialled < t.rtt {
+	} else if t.rtt == 0 || dialled < t.rtt {
 		t.rtt = max(dialled, 1)
 	}
 	return &meter{tally: t, usual: &rt.usual, offset: dialled - 2*t.rtt, weighs: rt.adapts.Load()}
@@ -60,7 +59,7 @@ func (rt *route) newMeter(l *link) *meter {
 // begin records that a request is being sent.
 func (m *meter) begin(e expected, now time.Time) {
 	m.expected, m.open, m.began, m.asked, m.quiet, m.waited, m.longest = e, true, now, now, now, 0, 0
-	if m.weighs && m.request == nil {
+	if m.sentSince++; m.weighs && m.request == nil {
 		m.request = m.requests.Begin(now.Add(-m.offset))
 	}
 }
@@ -70,7 +69,7 @@ func (m *meter) responded(timed bool, now time.Time) {
 	if timed {
 		m.latency.add(now.Sub(m.asked))
 	}
-	m.asked, m.respondedAt = time.Time{}, now
+	m.asked, m.respondedAt, m.sentSince = time.Time{}, now, 0
 	m.received(now)
 }
 
@@ -87,13 +86,14 @@ func (m *meter) endWait(now time.Time) {
 }
 
 // overdue reports whether the endpoint has been silent for far longer than is usual for such a request.
-// Without a precedent, a request is overdue only if the endpoint has stopped responding to all others too.
+// Without a precedent, a request is overdue only if the endpoint has stopped responding to others too.
 func (m *meter) overdue(now time.Time) bool {
 	if !m.open || m.atWill || m.quiet.IsZero() {
 		return false
 	}
 	wait := now.Sub(m.quiet)
-	return wait > 2*m.longest && m.usual.Overdue(m.kind, wait, m.due && now.Sub(m.respondedAt) > wait/2) && !m.upload.awaitsClient()
+	silent := now.Sub(m.respondedAt) > wait/2 && (m.sentSince > 1 || m.asked.IsZero())
+	return wait > 2*m.longest && m.usual.Overdue(m.kind, wait, m.due && silent) && !m.upload.awaitsClient()
 }
 
 // giveUp returns the outcome of a request whose client has left.
@@ -101,7 +101,7 @@ func (m *meter) giveUp(now time.Time) outcome {
 	if m.overdue(now) {
 		return unanswered
 	}
-	if m.open && !m.quiet.IsZero() && now.Sub(m.quiet) >= pace.MinWait {
+	if m.open && !m.quiet.IsZero() && now.Sub(m.quiet) >= pace.MinWait && m.respondedAt.After(m.quiet.Add(now.Sub(m.quiet)/2)) {
 		m.usual.Held(m.kind)
 	}
 	return abandoned

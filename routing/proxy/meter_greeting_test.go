@@ -10,7 +10,7 @@ import (
 
 func TestFirstRequestAfterServerGreetingIsTimed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newRelayMeter(new(route).newMeter(&link{e: newEndpoint("a")}))
+		m := newRelayMeter(new(route).newMeter(&link{e: newEndpoint("a")}), false)
 		m.onResponse([]byte("greeting"))
 		for _, took := range []time.Duration{5 * time.Millisecond, time.Second} {
 			m.onRequest([]byte("request"))

@@ -41,9 +41,9 @@ func outcomeOf(status int) outcome {
 	return served
 }
 
-// outcomeOfDrop returns the outcome of a request that link.drop has ended.
-func outcomeOfDrop(why string) outcome {
-	if why == "failed" {
+// outcomeOfDrop returns the outcome of a request that link.drop has ended. key is one of endReasons.
+func outcomeOfDrop(key string) outcome {
+	if key == "failed" {
 		return broken
 	}
 	return cut
@@ -51,13 +51,16 @@ func outcomeOfDrop(why string) outcome {
 
 // ended records a request that has ended for its client. e has its details.
 func (rt *route) ended(how outcome, began time.Time, e accesslog.Entry) {
-	took := time.Since(began)
-	if rt.results.add(result{e.Status, e.GRPC, how.String()}, took); how == refused {
+	if rt.results.add(result{e.Status, e.GRPC, how.String()}, time.Since(began)); how == refused {
 		rt.refused.Add(1)
 	}
-	if log := rt.p.accessLog; log != nil {
-		e.Time, e.Group, e.Outcome, e.Seconds = began.Add(took).UTC(), string(rt.group), how.String(), float64(took.Microseconds())/1e6
-		log.Add(e)
+	rt.p.logAccess(string(rt.group), how, began, e)
+}
+
+func (p *Proxy) logAccess(group string, how outcome, began time.Time, e accesslog.Entry) {
+	if p.accessLog != nil {
+		e.Time, e.Group, e.Outcome, e.Seconds = time.Now().UTC(), group, how.String(), float64(time.Since(began).Microseconds())/1e6
+		p.accessLog.Add(e)
 	}
 }
 

@@ -80,23 +80,24 @@ func TestEachRequestHasOneFinalOutcome(t *testing.T) {
 		patience      time.Duration
 		status, want  string
 	}{
-		"a page":                        {"", "201", false, timeout, "201", "completed"},
-		"a missing page":                {"", "404", false, timeout, "404", "completed"},
-		"an error":                      {"", "500", false, timeout, "500", "failed"},
-		"a crash":                       {"", "crash", false, timeout, "502", "failed"},
-		"a truncated page":              {"", "201 data 1s crash", false, timeout, "201", "failed"},
-		"everything hangs":              {"", "1h", false, timeout, "none", "unanswered"},
-		"one page hangs":                {"20ms", "1h", true, timeout, "none", "unanswered"},
-		"a page hangs halfway":          {"data", "201 data 1h", true, timeout, "201", "unanswered"},
-		"a download hangs":              {"", "length 201 data 1h", false, timeout, "201", "unanswered"},
-		"a user cancels":                {"20ms", "1h", false, timeout / 10, "none", "abandoned"},
-		"a user cancels a slow report":  {"8s", "8s", false, timeout, "none", "abandoned"},
-		"a user cancels a download":     {"", "length 201 data 3s data 3s data", false, timeout, "201", "abandoned"},
-		"a long poll ends":              {"", "50s 204", false, time.Minute, "204", "completed"},
-		"a client ends a long poll":     {"25s", "1h", false, 30 * time.Second, "none", "abandoned"},
-		"a long poll that never ends":   {"", "1h", true, 30 * time.Second, "none", "abandoned"},
-		"a client ends an event stream": {"", "events data 1h", false, time.Minute, "200", "completed"},
-		"a client ends another stream":  {"", "201 data 1h", false, time.Minute, "201", "abandoned"},
+		"a page":                         {"", "201", false, timeout, "201", "completed"},
+		"a missing page":                 {"", "404", false, timeout, "404", "completed"},
+		"an error":                       {"", "500", false, timeout, "500", "failed"},
+		"a crash":                        {"", "crash", false, timeout, "502", "failed"},
+		"a truncated page":               {"", "201 data 1s crash", false, timeout, "201", "failed"},
+		"everything hangs":               {"20ms", "1h", false, timeout, "none", "unanswered"},
+		"a user cancels a first request": {"", "1h", false, timeout, "none", "abandoned"},
+		"one page hangs":                 {"20ms", "1h", true, timeout, "none", "unanswered"},
+		"a page hangs halfway":           {"data", "201 data 1h", true, timeout, "201", "unanswered"},
+		"a download hangs":               {"", "length 201 data 1h", false, timeout, "201", "unanswered"},
+		"a user cancels":                 {"20ms", "1h", false, timeout / 10, "none", "abandoned"},
+		"a user cancels a slow report":   {"8s", "8s", false, timeout, "none", "abandoned"},
+		"a user cancels a download":      {"", "length 201 data 3s data 3s data", false, timeout, "201", "abandoned"},
+		"a long poll ends":               {"", "50s 204", false, time.Minute, "204", "completed"},
+		"a client ends a long poll":      {"25s", "1h", false, 30 * time.Second, "none", "abandoned"},
+		"a long poll that never ends":    {"", "1h", true, 30 * time.Second, "none", "abandoned"},
+		"a client ends an event stream":  {"", "events data 1h", false, time.Minute, "200", "completed"},
+		"a client ends another stream":   {"", "201 data 1h", false, time.Minute, "201", "abandoned"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			eachVersion(t, func(t *testing.T, p *Proxy, client *http.Client, registry *prometheus.Registry) {
@@ -129,9 +130,11 @@ func TestOpenRequestsShowWhetherTheyAdvance(t *testing.T) {
 	eachVersion(t, func(t *testing.T, p *Proxy, client *http.Client, _ *prometheus.Registry) {
 		go play(client, "/download", strings.Repeat("data 1s ", 20), time.Minute)
 		go play(client, "/events", "events data 1h", time.Minute)
+		time.Sleep(time.Second)
 		go play(client, "/page", "1h", time.Minute)
+		go play(client, "/news?wait=60", "1h", time.Minute)
 		time.Sleep(10 * time.Second)
-		if e := counts(t, p, "a"); e.Open != 3 || e.Advancing != 1 || e.Stalled != 1 {
+		if e := counts(t, p, "a"); e.Open != 4 || e.Advancing != 1 || e.Stalled != 1 {
 			t.Errorf("%+v", e)
 		}
 		time.Sleep(time.Minute)
@@ -156,11 +159,11 @@ func TestRelayedHTTPRequestsHaveOutcomes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, client := routeInMemory(t, Config{}, forestall.ProtocolTCP, scripted)
 		client.Transport.(*http.Transport).Protocols = onlyHTTP(1)
-		for _, script := range []string{"200", "404", "500", "1h"} {
+		for _, script := range []string{"200", "404", "500", "1h", "1h"} {
 			play(client, "/", script, 5*time.Second)
 		}
 		time.Sleep(time.Second)
-		if e := counts(t, p, "a"); e.Total != 1 || e.Served != 2 || e.Rejected != 1 || e.Errors != 1 || e.Unanswered != 1 {
+		if e := counts(t, p, "a"); e.Total != 2 || e.Served != 2 || e.Rejected != 1 || e.Errors != 1 || e.Unanswered != 1 {
 			t.Errorf("%+v", e)
 		}
 	})
@@ -188,7 +191,7 @@ func TestRefusedDatabaseSessionsCountAsFailed(t *testing.T) {
 			noError(t, err)
 			_, _ = io.WriteString(conn, startup)
 			got, _ := io.ReadAll(conn)
-			if noError(t, conn.Close()); !strings.HasPrefix(string(got), c.response) || counts(t, m.proxy, "a").Failed != c.failed {
+			if noError(t, conn.Close()); !strings.HasPrefix(string(got), c.response) || counts(t, m.proxy, "a").Errors != c.failed {
 				t.Errorf("%s: %q, %+v", name, got, counts(t, m.proxy, "a"))
 			}
 		})

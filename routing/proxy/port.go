@@ -127,9 +127,9 @@ func (pt *port) admit(c net.Conn, sites *siteTable) *slot {
 		return own
 	case len(sites.all) == 1:
 		only.requests.Add(1)
-		only.refuse(c, "limit", time.Now())
+		only.refuse(c, atLimit, time.Now())
 	default:
-		pt.refuse(c, "limit")
+		pt.refuse(c, atLimit)
 	}
 	return nil
 }
@@ -174,7 +174,7 @@ func (pt *port) relay(ctx context.Context, c net.Conn, own *slot, start *preface
 		}
 		s.rt.requests.Add(1)
 		if _, ok := own.enter(s.rt); !ok {
-			s.rt.refuse(c, "limit", time.Now())
+			s.rt.refuse(c, atLimit, time.Now())
 			return
 		}
 		s.rt.beginClient(ctx)

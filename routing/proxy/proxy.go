@@ -79,6 +79,8 @@ type Config struct {
 	ReadOnly bool
 	// AccessLog is the file that gets a line for each request. Empty disables it.
 	AccessLog string
+	// AddressFile keeps the last known addresses of host names across restarts. Only a router with a File writes it.
+	AddressFile string
 }
 
 // suspectFor is how long an endpoint is tried last after a failed connection attempt.
@@ -134,7 +136,9 @@ func New(cfg Config) (*Proxy, error) {
 	}
 	var names *lastaddr.Dialer
 	if cfg.Dial == nil {
-		names = newDialer()
+		if names = newDialer(); cfg.AddressFile != "" {
+			keepAddresses(names, &cfg)
+		}
 		cfg.Dial = names.Dial
 	}
 	p := &Proxy{
@@ -383,7 +387,8 @@ var (
 )
 
 func (c *collector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{openDesc, totalDesc, failedDesc, bytesDesc, lostDesc, waitingDesc, offersDesc, responsesDesc, latencyDesc,
+	for _, d := range []*prometheus.Desc{
+		openDesc, totalDesc, failedDesc, bytesDesc, lostDesc, waitingDesc, offersDesc, responsesDesc, latencyDesc,
 		requestsDesc, durationDesc, stalledDesc, advancingDesc, droppedDesc,
 	} {
 		ch <- d

@@ -19,12 +19,18 @@ func (rt *route) relay(ctx context.Context, client net.Conn, first []byte) {
 		rt.refuse(client, reason, began)
 		return
 	}
+	rt.relayOver(ctx, client, l, first, began)
+}
+
+func (rt *route) relayOver(ctx context.Context, client net.Conn, l *link, first []byte, began time.Time) {
 	e, c := l.e, &conn{client: client, link: l}
 	if rt.p.cfg.Authority != nil {
 		c.epochValid = func() bool { return rt.mayForward(l.epoch) }
 	}
 	l.meter = rt.newMeter(l)
-	c.meter = newRelayMeter(l.meter)
+	if c.meter = newRelayMeter(l.meter, l.resent); c.canDetach() {
+		l.detach = c.detach
+	}
 	l.drop = func(why string) { // closing the sockets ends both copy loops, which relay waits for
 		if c.meter.onDrop(why); why == "failed" { // a truncated response must not look complete
 			reset(client)
@@ -52,13 +58,16 @@ func (rt *route) relay(ctx context.Context, client net.Conn, first []byte) {
 	})
 	sent := int64(len(first)) + c.relayRequests()
 	<-back
-	c.close()
+	defer rt.leave(l)
+	passed := c.passOn(rt.group)
+	if c.close(); passed {
+		return
+	}
 	from := fmt.Stringer(client.RemoteAddr())
 	if o := originOf(ctx); o.Source.IsValid() {
 		from = o.Source
 	}
 	rt.connectionEnded(c.meter.onClose(closedEarly && sent > 0), began, from, l, got)
-	rt.leave(l)
 }
 
 // cutShort reports whether the endpoint closed the connection, as opposed to the client.
@@ -114,6 +123,9 @@ const lateResponseWait = time.Second
 // relayRequests forwards the client's data and then half-closes the link.
 func (c *conn) relayRequests() int64 {
 	n, err := copyStream(c.link.Conn, c.client, nil, c.meter.onRequest, &c.e.bytes)
+	if c.detached(err) {
+		return n
+	}
 	if c.meter.onClientEnd(); err == nil { // store it before the half-close, after which the endpoint may close at once
 		c.clientState.Store(1)
 	} else { // either the client or the endpoint has disconnected
@@ -128,6 +140,9 @@ func (c *conn) relayRequests() int64 {
 // connection, so that a truncated response does not look complete.
 func (c *conn) relayResponses() (int64, error) {
 	n, err := copyStream(c.client, c.link.Conn, c.epochValid, c.meter.onResponse, &c.e.bytes)
+	if c.detached(err) {
+		return n, err
+	}
 	if err != nil {
 		reset(c.client)
 		reset(c.link.Conn)

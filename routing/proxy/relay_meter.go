@@ -18,8 +18,13 @@ type relayMeter struct {
 	result    outcome // of the connection
 }
 
-// newRelayMeter begins to measure a new session, which is open until the endpoint's first bytes.
-func newRelayMeter(m *meter) *relayMeter {
+// newRelayMeter begins to measure a new session, which is open until the endpoint's first bytes, or one
+// that another router has begun.
+func newRelayMeter(m *meter, adopted bool) *relayMeter {
+	if adopted {
+		m.heard, m.weighs = time.Now(), false
+		return &relayMeter{meter: m, timed: true}
+	}
 	m.kind, m.open, m.quiet = greeting, true, time.Now()
 	return &relayMeter{meter: m, connected: m.quiet}
 }
@@ -50,7 +55,8 @@ func expectedFor(request []byte) expected {
 	if !bytes.HasPrefix(version, []byte("HTTP/1.")) {
 		return expected{kind: pace.Session}
 	}
-	return expected{kind: pace.KindOf(string(method), string(target)), due: true, atWill: bytes.Contains(request, []byte(eventStream))}
+	waits := pace.Waits(string(target)) || bytes.Contains(request, []byte(eventStream)) || bytes.Contains(request, []byte("refer: wait="))
+	return expected{kind: pace.KindOf(string(method), string(target)), due: true, atWill: waits}
 }
 
 // onResponse records the endpoint's bytes.
@@ -77,7 +83,7 @@ func (m *relayMeter) onResponse(chunk []byte) {
 			m.end(outcomeOf(status), now)
 			m.settle(outcomeOf(status).forBalancer(), now)
 		case first && refusesSession(chunk):
-			m.fail(broken, now)
+			m.fail(serverError, now)
 		case first && status == 0:
 			m.usual.Served(m.kind, m.longest, now)
 		}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/net/listeners"
 )
 
 const (
@@ -19,8 +20,8 @@ const (
 
 // Release stops accepting the clients of the chosen groups, whose listeners another process shares. It waits
 // until their HTTP requests have finished or ctx ends, and returns how many are left. It does not wait for
-// WebSockets, idle event streams or other protocols.
-func (p *Proxy) Release(ctx context.Context, chosen func(forestall.GroupID) bool) (left int) {
+// WebSockets or idle event streams. pass, if not nil, takes over the relayed connections.
+func (p *Proxy) Release(ctx context.Context, chosen func(forestall.GroupID) bool, pass func(listeners.Pair) error) (left int) {
 	p.mu.Lock()
 	routes := slices.DeleteFunc(slices.Collect(maps.Values(p.routes)), func(rt *route) bool { return !chosen(rt.group) })
 	p.mu.Unlock()
@@ -32,14 +33,12 @@ func (p *Proxy) Release(ctx context.Context, chosen func(forestall.GroupID) bool
 	}
 	for began := time.Now(); ; {
 		time.Sleep(20 * time.Millisecond)
-		if !slices.ContainsFunc(ports, func(pt *port) bool { return pt.clients.Load() > 0 }) {
-			return 0
-		}
 		left = 0
 		for _, rt := range routes {
-			left += rt.unfinished(began.Add(reconnectWithin))
+			left += rt.unfinished(began.Add(reconnectWithin), pass)
 		}
-		if left == 0 && time.Since(began) >= reconnectWithin || ctx.Err() != nil {
+		connected := slices.ContainsFunc(ports, func(pt *port) bool { return pt.clients.Load() > 0 })
+		if left == 0 && (!connected || time.Since(began) >= reconnectWithin) || ctx.Err() != nil {
 			return left
 		}
 	}
@@ -59,15 +58,15 @@ func portsOf(routes []*route) (all []*port) {
 	return all
 }
 
-// unfinished counts the HTTP requests that may still finish. A relayed connection cannot be asked to end, so
-// its requests count only if they began before the given time.
-func (rt *route) unfinished(before time.Time) int {
-	if n := rt.finite.Load(); n > 0 {
-		return int(n)
-	}
+// unfinished counts the HTTP requests that may still finish, and the connections that it is passing on. Another
+// relayed connection cannot be asked to end, so its requests count only if they began before the given time.
+func (rt *route) unfinished(before time.Time, pass func(listeners.Pair) error) int {
 	n := 0
 	for _, l := range rt.links() {
-		if m := l.meter; m != nil {
+		if pass != nil && l.detach != nil {
+			l.detach(pass)
+			n++
+		} else if m := l.meter; m != nil {
 			m.update(func(now time.Time) {
 				isHTTP := l.http1 != nil || l.http2 != nil || m.sawHTTP && m.began.Before(before)
 				if isHTTP && !m.streams && (!m.asked.IsZero() || now.Sub(m.heard) <= advancingFor) {
@@ -76,5 +75,5 @@ func (rt *route) unfinished(before time.Time) int {
 			})
 		}
 	}
-	return n
+	return max(n+int(rt.waiting.Load()), int(rt.finite.Load()))
 }

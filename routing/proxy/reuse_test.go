@@ -91,6 +91,15 @@ func TestBackendConnectionsAreReusedWhereThatIsSafe(t *testing.T) {
 	}
 }
 
+func TestWritesGetNewConnectionsAfterACloseWithoutNotice(t *testing.T) {
+	address := httpRouter(t, serveKeepAlive(t).address(), nil)
+	for _, request := range []string{"GET /", "GET /last", "POST /last", "POST /last"} {
+		if got := sendAlone(t, address, request); got != "200 OK 1" {
+			t.Errorf("%s: %s", request, got)
+		}
+	}
+}
+
 func TestDrainAndFailureCloseIdleConnections(t *testing.T) {
 	for name, change := range map[string]func(*Proxy, forestall.Route){
 		"drain":   func(p *Proxy, r forestall.Route) { apply(t, p, routing.Drain(r, "a", time.Now().Add(time.Hour))) },

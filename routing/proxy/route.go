@@ -12,6 +12,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/internal/backoff"
+	"github.com/forestall/forestall/internal/net/listeners"
 	"github.com/forestall/forestall/routing"
 	"github.com/forestall/forestall/routing/balance"
 	"github.com/forestall/forestall/routing/internal/pace"
@@ -114,7 +115,7 @@ type link struct {
 	http1     *backendConn // nil without HTTP/1
 	http2     *sharedConn  // nil without HTTP/2
 	window    int          // see request.window
-	resent    bool         // the endpoint's total includes the request
+	resent    bool         // it continues a request or connection that has been counted
 	e         *endpoint
 	address   string
 	meter     *meter        // nil for a PostgreSQL session
@@ -127,6 +128,8 @@ type link struct {
 	// drop closes the connection; why is a key of endReasons. It may be called repeatedly and at
 	// any time, and does not wait for the cleanup.
 	drop func(why string)
+	// detach passes a relayed connection on soon. It is nil if that is not possible.
+	detach func(pass func(listeners.Pair) error)
 }
 
 func (l *link) Close() error {
@@ -139,8 +142,9 @@ type conn struct {
 	client net.Conn
 	*link
 	meter       *relayMeter
-	epochValid  func() bool  // checked before a response is forwarded; nil means always valid
-	clientState atomic.Int32 // 0 while the client may send more, 1 after EOF, 2 after an error
+	pass        atomic.Pointer[func(listeners.Pair) error] // set by detach
+	epochValid  func() bool                                // checked before a response is forwarded; nil means always valid
+	clientState atomic.Int32                               // 0 while the client may send more, 1 after EOF, 2 after an error
 }
 
 func (c *conn) close() {

@@ -37,7 +37,7 @@ func (s *session) trackLogin(b *server, m message) {
 	case m.kind == 'E':
 		how, code := rejected, errorFields(m.body)['C']
 		if slices.ContainsFunc(serverFaults, func(class string) bool { return strings.HasPrefix(code, class) }) {
-			how = broken
+			how = serverError
 		}
 		s.endLogin(b, how)
 	case m.kind == 'R' && string(m.body) != "\x00\x00\x00\x00": // a challenge

@@ -14,6 +14,7 @@ type tally struct {
 	requests    balance.Tally
 	rtt         time.Duration // the shortest connect time, as an estimate of the round trip; 0 if unknown
 	respondedAt time.Time     // when the last response began
+	sentSince   int           // requests since then
 
 	// Since the router started.
 	counts    [outcomes]uint64

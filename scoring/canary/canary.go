@@ -22,6 +22,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
@@ -198,7 +199,7 @@ func verdict(enough, matters bool, e, alarm float64) forestall.Judgement {
 func (p *Points) why(l Limits, alarm float64) string {
 	r := p.result(l, alarm)
 	if r != forestall.Fail && min(p.counts[0], p.counts[1]) < max(p.Least, 1) {
-		return insufficientData(p.Name+": ", "points", uint64(p.counts[0]), uint64(p.counts[1]), p.Least)
+		return insufficientData(strings.TrimSuffix(p.Name, " takes")+": ", "points", uint64(p.counts[0]), uint64(p.counts[1]), p.Least)
 	}
 	summary := fmt.Sprintf("%s %s, %s %s (%d and %d samples)", p.Name, p.formatValue(median(p.newest[1])), p.formatValue(median(p.newest[0])), l.Beside, p.counts[1], p.counts[0])
 	if r != forestall.Pass {

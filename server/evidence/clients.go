@@ -42,6 +42,9 @@ func (s *Store) noteClients(node forestall.NodeID, st *forestall.RouterStatus, s
 			continue
 		}
 		more, metered := since.Resources[e.Resource], r.metered || r.holdsData && countsOpenConnections(st, &e)
+		if r.holdsData { // a database that refuses or delays new sessions is reachable, and its open ones may be writing
+			more.Errors, more.Failed = 0, more.Failed-min(more.Failed, more.Unanswered)
+		}
 		switch {
 		case more.Failed > 0 && more.Served == 0: // Failed includes timeouts, such as those of long polls
 			r.clients.failedAt = at

@@ -50,7 +50,7 @@ func TestIdleHTTPConnectionsOfATCPRouteAreNoTraffic(t *testing.T) {
 			return forestall.RouterStatus{Group: "shop", Endpoints: []forestall.EndpointStatus{{Resource: "shop-1", Open: 2, Total: 2, Served: served}}}
 		}
 		s.routers["shop"] = map[forestall.NodeID]forestall.RouterStatus{"n1": status(c.before)}
-		s.noteClients("n1", status(c.after), at(1))
+		s.noteTraffic("n1", new(status(c.after)), at(1))
 		if active := !r.clients.activeAt.IsZero(); active != c.active {
 			t.Errorf("%s: active is %t", name, active)
 		}
@@ -62,7 +62,7 @@ func TestRequestThatAwaitsItsResponseIsTraffic(t *testing.T) {
 	s.resources["shop-1"] = r
 	status := forestall.RouterStatus{Group: "shop", Endpoints: []forestall.EndpointStatus{{Resource: "shop-1", Open: 1, Served: 5, LongestWait: 1}}}
 	s.routers["shop"] = map[forestall.NodeID]forestall.RouterStatus{"n1": status}
-	if s.noteClients("n1", status, at(1)); r.clients.activeAt.IsZero() {
+	if s.noteTraffic("n1", new(status), at(1)); r.clients.activeAt.IsZero() {
 		t.Error("the connection counts as idle")
 	}
 }
@@ -87,9 +87,20 @@ func TestStalledDatabaseConnectionsOfATCPRouteAreNoTraffic(t *testing.T) {
 			}}
 		}
 		s.routers["orders"] = map[forestall.NodeID]forestall.RouterStatus{"n1": status(0)}
-		s.noteClients("n1", status(c.bytes), at(1))
+		s.noteTraffic("n1", new(status(c.bytes)), at(1))
 		if active := !r.clients.activeAt.IsZero(); active != c.active {
 			t.Errorf("%s: active is %t", name, active)
 		}
+	}
+}
+
+func TestFailedLoginsDoNotHideTheOpenSessionsOfADatabase(t *testing.T) {
+	s, r := newStore(t), &resource{}
+	s.resources["orders-1"], r.holdsData = r, true
+	s.routers["orders"] = map[forestall.NodeID]forestall.RouterStatus{"n1": {}}
+	full := forestall.EndpointStatus{Resource: "orders-1", Open: 2, Total: 12, Bytes: 900, Errors: 9, Failed: 1, Unanswered: 1}
+	s.noteTraffic("n1", &forestall.RouterStatus{Group: "orders", Endpoints: []forestall.EndpointStatus{full}}, at(1))
+	if c := r.clients; c.activeAt.IsZero() || !c.failedAt.IsZero() || c.errors > 0 {
+		t.Errorf("%+v", c)
 	}
 }

@@ -202,9 +202,9 @@ var (
 		}
 		return guardSingleWriter.check(t, m)
 	}}
-	guardReplaced = guard{guardReady.name, func(t *tx, m *pendingTransition) error {
+	guardReplaced = guard{"state", func(t *tx, m *pendingTransition) error {
 		if !t.Has(PositiveProof) || !m.before.Stopped || m.operation.Kind != forestall.Rollout {
-			return refusef("guard %s: the health of %s is unknown", guardReady.name, m.before.ID)
+			return refusef("guard state: the health of %s is unknown", m.before.ID)
 		}
 		return nil
 	}}

@@ -23,6 +23,9 @@ func TestClientErrorsAreDetectedWhenDestinationHasAllTraffic(t *testing.T) {
 		}
 		commands = append(commands, c)
 	}
+	commands = append(commands,
+		fsm.StartOperation{Operation: forestall.Operation{ID: "more", Kind: forestall.PreProvision, Group: "shop", State: forestall.Running, Step: "first", RequestedBy: "ann"}},
+		fsm.AddResource{Resource: forestall.Resource{ID: "shop-2", Group: "shop", Node: "e1", Tier: forestall.Hot}, Claim: "more"})
 	s, results, _ := fsm.New().Apply(1, fsm.Entry{At: noon.Add(-time.Hour), Requests: []fsm.Request{{Actor: "ann", Commands: commands}}})
 	if results[0].Err != nil {
 		t.Fatal(results[0].Err)

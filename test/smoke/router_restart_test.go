@@ -29,6 +29,12 @@ func TestAgentRestartFailsNoRequest(t *testing.T) {
 	}
 	c, listen := up(t, localcluster.Config{Agents: map[string]string{"e1": "east"}}), port(t)
 	serve(t, c, listen, strings.Replace(shop(t, "shop", listen, "e1", "prediction: off"), "nodes:", "protocol: http, nodes:", 1))
+	relayed := port(t)
+	serve(t, c, relayed, shop(t, "relayed", relayed, "e1", "prediction: off"))
+	kept, err := net.Dial("tcp", relayed)
+	check(err)
+	_, err = io.WriteString(kept, "GET /healthz HTTP/1.1\r\nHost: shop\r\n\r\n")
+	check(err)
 	agent, finish := c.Agents["e1"], load(t, c.Dir, listen)
 	for starts := 2; starts <= 3; starts++ {
 		slow, err := net.Dial("tcp", listen)
@@ -57,6 +63,11 @@ func TestAgentRestartFailsNoRequest(t *testing.T) {
 	}))
 	if ok, err := shopResponds(t.Context(), listen); !ok {
 		t.Errorf("through the new agent: %v", err)
+	}
+	_, err = io.WriteString(kept, "GET /healthz HTTP/1.0\r\n\r\n")
+	check(errors.Join(err, kept.SetDeadline(time.Now().Add(time.Minute))))
+	if got, err := io.ReadAll(kept); strings.Count(string(got), "200 OK") != 2 || kept.Close() != nil {
+		t.Errorf("a relayed connection from before the restarts got %q, %v", got, err)
 	}
 	if got := finish(); got.Failed > 0 || got.OK == 0 {
 		t.Errorf("%+v", got)

@@ -37,6 +37,7 @@ listen: {address: %q, protocol: http, nodes: [e1]}, policy: {autonomy: auto, pre
 	if err != nil {
 		t.Fatal(err)
 	}
+	t.Cleanup(func() { must(t, c.Command("forestall", "group", "delete", id, "--stop", "--yes")) }) // nginx hides from the cluster's cleanup
 	go func() {
 		for client, tick := (&http.Client{Timeout: 5 * time.Second}), time.Tick(time.Second/5); t.Context().Err() == nil; <-tick {
 			go func() {

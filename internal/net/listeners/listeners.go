@@ -1,5 +1,5 @@
-// Package listeners opens the router's listening sockets, and passes them to another process. Clients wait
-// in a socket's queue for as long as any process has it open.
+// Package listeners opens the router's listening sockets, and passes them and its relayed connections to
+// another process. Clients wait in a socket's queue for as long as any process has it open.
 package listeners
 
 import (
@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"os"
 	"sync"
 	"syscall"
 
@@ -47,10 +46,9 @@ type entry struct {
 	unused bool // it was received, and Listen has not returned it
 }
 
-// control calls f with the socket's descriptor, and returns false if it is closed.
-func (e *entry) control(f func(fd uintptr)) bool {
+func (e *entry) isOpen() bool {
 	raw, err := e.SyscallConn()
-	return err == nil && raw.Control(f) == nil
+	return err == nil && raw.Control(func(uintptr) {}) == nil
 }
 
 func (s *Set) put(address string, l *net.TCPListener, unused bool) {
@@ -103,7 +101,7 @@ func (s *Set) Empty() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, e := range s.all {
-		if e.control(func(uintptr) {}) {
+		if e.isOpen() {
 			return false
 		}
 	}
@@ -116,7 +114,7 @@ func (s *Set) Send(to *net.UnixConn) (err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for address, e := range s.all {
-		if e.control(func(fd uintptr) { _, _, err = to.WriteMsgUnix([]byte(address), unix.UnixRights(int(fd)), nil) }); err != nil {
+		if err := send(to, address, nil, e); err != nil && e.isOpen() {
 			return err
 		}
 	}
@@ -128,34 +126,13 @@ func (s *Set) Send(to *net.UnixConn) (err error) {
 func (s *Set) Receive(from *net.UnixConn) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	address, rights := make([]byte, 512), make([]byte, unix.CmsgSpace(4))
 	for {
-		n, size, _, _, err := from.ReadMsgUnix(address, rights)
-		if err != nil || size == 0 {
+		address, all, err := receive(from, net.FileListener)
+		if err != nil || len(all) == 0 {
 			return err
 		}
-		l, err := listenerIn(rights[:size])
-		if err != nil {
-			return fmt.Errorf("receive the listener on %s: %w", address[:n], err)
+		if l, ok := all[0].(*net.TCPListener); ok {
+			s.put(address, l, true)
 		}
-		s.put(string(address[:n]), l, true)
 	}
-}
-
-func listenerIn(rights []byte) (*net.TCPListener, error) {
-	header, data, _, err := unix.ParseOneSocketControlMessage(rights)
-	if err != nil {
-		return nil, err
-	}
-	fds, err := unix.ParseUnixRights(&unix.SocketControlMessage{Header: header, Data: data})
-	if err != nil || len(fds) == 0 {
-		return nil, errors.Join(syscall.EBADF, err)
-	}
-	f := os.NewFile(uintptr(fds[0]), "listener")
-	l, err := net.FileListener(f)
-	tcp, ok := l.(*net.TCPListener)
-	if err = errors.Join(err, f.Close()); err == nil && !ok {
-		err = syscall.EPROTOTYPE
-	}
-	return tcp, err
 }

@@ -25,18 +25,17 @@ var readsProse = map[string]string{
 	"drivers/libvirt/migrate.go":         "an error of libvirt without a code",
 	"drivers/postgres/start.go":          "the log of PostgreSQL",
 	"internal/net/snmp/client.go":        "an error of gosnmp without a type",
-	"routing/proxy/http2.go":             "net/http does not export the errors that follow a GOAWAY",
+	"routing/proxy/http2_backend.go":     "net/http does not export the errors that follow a GOAWAY",
 	"server/consensus/disk.go":           "bbolt and the Raft transport do not wrap errors",
 	"server/consensus/hclog.go":          "sets the level of the Raft library's log messages",
 	"server/consensus/votes.go":          "no Raft store exports its error",
 	"server/internal/federation/join.go": "gRPC does not wrap errors of the TLS handshake",
 
-	"cmd/forestall/internal/cli/errors.go":      "selects a hint",
-	"cmd/forestall/internal/rollout/rollout.go": "shortens a message",
-	"internal/install/diagnose/local.go":        "shows an error in two columns",
-	"internal/spec/conf/file.go":                "recognizes the decoder's own error for an unknown key",
-	"internal/spec/conf/values.go":              "selects a hint",
-	"internal/analysis/simulator/world.go":      "counts rejections for its coverage report",
+	"cmd/forestall/internal/cli/errors.go": "selects a hint",
+	"internal/install/diagnose/local.go":   "shows an error in two columns",
+	"internal/spec/conf/file.go":           "recognizes the decoder's own error for an unknown key",
+	"internal/spec/conf/values.go":         "selects a hint",
+	"internal/analysis/simulator/world.go": "counts rejections for its coverage report",
 }
 
 func TestNoLogicReadsProse(t *testing.T) {

@@ -35,7 +35,7 @@ const (
 var table = []layer{
 	// The shared types and the pure packages, which import nothing that has side effects.
 	{packages: "api/forestall server/fsm/wire ui", third: protobuf, why: "every user would inherit its dependencies"},
-	{packages: ". routing routing/balance server/lease server/internal/ownership", may: apiTypes, why: "values and pure functions, for agents and servers alike"},
+	{packages: ". routing internal/traffic routing/balance server/lease server/internal/ownership", may: apiTypes, why: "values and pure functions, for agents and servers alike"},
 	{packages: "scoring/consolidate", may: apiTypes + "scoring/detect scoring/calibrate scoring/hazard", third: "gonum.org/v1/gonum", why: "combines the detectors and calibration"},
 	{packages: "scoring/outlook/...", may: "scoring/outlook/... internal/series/history", third: "gonum.org/v1/gonum", why: "forecasts from a series' history alone"},
 	{packages: "scoring/*", may: apiTypes, third: "gonum.org/v1/gonum", why: "one method family per package, so that each can be tested and replaced alone"},
@@ -50,7 +50,7 @@ var table = []layer{
 	{packages: "server/scheduler/...", may: planning + planner + "*", except: planner + "fixture", why: "plan, simulate, explain and backtest share this pure function"},
 	{packages: "server/operation", may: planning + "routing", why: "drivers run on agents; the server only sends tasks"},
 	{
-		packages: "server/reconcile", may: planning + "server/scheduler server/operation server/evidence server/lease routing scoring/*",
+		packages: "server/reconcile", may: planning + "server/scheduler server/operation server/evidence server/lease routing scoring/* internal/traffic",
 		why: "the simulator runs the leader loop unchanged, so it uses no network, disk or clock",
 	},
 
@@ -58,7 +58,7 @@ var table = []layer{
 	{packages: "probes drivers integrate/* server/port", may: shared, third: anyone, why: "independent of its callers and of its siblings"},
 	{packages: "probes/*", may: shared + "probes", third: anyone, why: "one package per technology, independent of other probes"},
 	{packages: "drivers/* drivers/internal/*", may: shared + "drivers drivers/owned drivers/internal/* probes", third: anyone, why: "one package per technology, independent of other drivers"},
-	{packages: "routing/* internal/net/sentinel", may: shared + "routing routing/follow routing/balance", third: anyone, why: "an adapter is given routes and decides nothing"},
+	{packages: "routing/* routing/internal/* internal/net/sentinel", may: shared + "routing routing/internal/* routing/follow routing/balance", third: anyone, why: "an adapter is given routes and decides nothing"},
 	{packages: "internal/provider/ec2 cmd/provider-ec2", may: shared, third: "github.com/aws", why: "keeps the AWS SDK out of the server and the agent"},
 	{
 		packages: "internal/provider/...", may: shared, except: "internal/provider/ec2", third: "github.com/digitalocean/go-libvirt github.com/google/uuid libvirt.org/go/libvirtxml",
@@ -90,7 +90,7 @@ var table = []layer{
 	},
 
 	// The programs.
-	{packages: "cmd/agent", may: client + "agent/... probes/... drivers/... routing/...", third: anyone, why: "lists the probes and drivers, and shares no code with the server"},
+	{packages: "cmd/agent/...", may: client + "cmd/agent/... agent/... probes/... drivers/... routing/...", third: anyone, why: "lists the probes and drivers, and shares no code with the server"},
 	{packages: "cmd/server", may: client + "server/... integrate/... ui", third: anyone, why: "lists the integrations, and embeds the UI"},
 	{packages: "cmd/forestall", may: "cmd/forestall/... internal/version", third: "github.com/spf13/cobra golang.org/x/term", why: "only assembles the command tree"},
 	{packages: cliBase, may: client + cliBase, except: "internal/analysis/*", third: anyone, why: "every command imports it, so it imports none of them"},
@@ -127,5 +127,5 @@ var table = []layer{
 // those that must also not depend on map iteration order.
 const (
 	steady = "server/fsm server/scheduler/... server/internal/facts internal/disposal "
-	pure   = steady + ". api/forestall scoring/... server/fsm/wire server/operation server/reconcile routing"
+	pure   = steady + ". api/forestall scoring/... server/fsm/wire server/operation server/reconcile routing internal/traffic"
 )

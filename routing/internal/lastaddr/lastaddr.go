@@ -27,6 +27,8 @@ type Dialer struct {
 	LookUp func(ctx context.Context, host string) ([]netip.Addr, error)
 	// Connect opens a connection to resolved, which is address with an IP address as its host.
 	Connect func(ctx context.Context, address, resolved string) (net.Conn, error)
+	// Changed, if set, is called when a name has a new address. No client waits for it.
+	Changed func()
 
 	mu    sync.Mutex // also guards the names' fields
 	names map[string]*name
@@ -80,12 +82,15 @@ func (d *Dialer) lookUp(host string, n *name) {
 	defer cancel()
 	found, err := d.LookUp(ctx, host)
 	d.mu.Lock()
-	defer d.mu.Unlock()
+	changed := slices.ContainsFunc(found, func(a netip.Addr) bool { return !slices.Contains(n.addresses, a) })
 	if n.err = err; len(found) > 0 {
 		n.addresses = found
 	}
 	close(n.pending)
 	n.pending = nil
+	if d.mu.Unlock(); changed && d.Changed != nil {
+		d.Changed()
+	}
 }
 
 // resolve returns the addresses of a host, beginning with the one that worked last.

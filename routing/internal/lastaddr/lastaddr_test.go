@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"net/netip"
+	"path/filepath"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -36,6 +37,12 @@ func TestLastAddressIsUsedWhileDNSIsDown(t *testing.T) {
 				return nil, ctx.Err()
 			},
 		}
+		file := filepath.Join(t.TempDir(), "addresses.json")
+		d.Changed = func() {
+			if err := d.Save(file); err != nil {
+				t.Error(err)
+			}
+		}
 		for _, c := range []struct {
 			answer, want string
 			took         time.Duration
@@ -54,6 +61,12 @@ func TestLastAddressIsUsedWhileDNSIsDown(t *testing.T) {
 			}
 			cancel()
 			time.Sleep(time.Minute)
+		}
+		answers <- "fails"
+		restarted := &Dialer{LookUp: d.LookUp, Connect: d.Connect}
+		loaded := restarted.Load(file)
+		if _, err := restarted.Dial(t.Context(), "db1:81"); err != nil || reached != "192.0.2.2:81" {
+			t.Errorf("after a restart: reached %q: %v, %v", reached, loaded, err)
 		}
 	})
 }

@@ -14,7 +14,7 @@ const (
 	// MinWait is the shortest wait that can be overdue. It includes clients with a timeout of one second.
 	MinWait = 900 * time.Millisecond
 	// A wait is overdue if it is overdueFactor times as long as the share usualShare of the earlier ones.
-	overdueFactor, usualShare = 2, 0.9
+	overdueFactor, usualShare = 2, 0.95
 	// minSamples makes a kind known. After firstSamples, it gets one a second, and keeps up to maxSamples.
 	// An overload therefore needs minutes to become usual, however many requests it affects.
 	minSamples, firstSamples, maxSamples = 5, 32, 3600
@@ -41,17 +41,37 @@ func KindOf(method, target string) Kind {
 	return k
 }
 
-// with adds a word to an FNV-1a hash. All words with a digit are alike.
+// with adds a word to an FNV-1a hash. Numbers, and words with more digits than a version has, are all alike.
 func (k Kind) with(word string) Kind {
 	const prime = 1099511628211
-	sum := k
+	sum, digits := k, 0
 	for _, c := range []byte(word) {
-		if '0' <= c && c <= '9' {
-			return k * prime
+		if sum = (sum ^ Kind(c)) * prime; '0' <= c && c <= '9' {
+			digits++
 		}
-		sum = (sum ^ Kind(c)) * prime
+	}
+	if digits > 2 || digits == len(word) {
+		return k * prime
 	}
 	return (sum ^ '/') * prime
+}
+
+// Waits reports whether the target of a request asks for a long poll in one of the customary ways. History
+// cannot show that for a poll that has always had data waiting.
+func Waits(target string) bool {
+	path, query, _ := strings.Cut(target, "?")
+	path = strings.TrimSuffix(path, "/")
+	switch path[strings.LastIndexByte(path, '/')+1:] {
+	case "poll", "longpoll", "long-poll", "wait":
+		return true
+	}
+	for parameter := range strings.SplitSeq(query, "&") {
+		name, value, _ := strings.Cut(parameter, "=")
+		if name == "wait" || name == "watch" || name == "timeout" || value == "polling" || value == "longpoll" {
+			return true
+		}
+	}
+	return false
 }
 
 // Table holds the usual waits of one group's requests. It is safe for concurrent use, and its zero value is empty.

@@ -10,12 +10,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"math"
 	"net"
 	"os"
 	"os/exec"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -59,6 +59,7 @@ type Router struct {
 
 	cfg      proxy.Config
 	previous *net.UnixConn // to the stand-in of the last agent; may be nil
+	relieved atomic.Bool
 
 	mu     sync.Mutex // guards failed
 	failed []forestall.ResourceID
@@ -75,7 +76,7 @@ func (r *Router) Inherit(dir string) error {
 	} else if err != nil {
 		return err
 	}
-	return errors.Join(r.previous.SetReadDeadline(time.Now().Add(time.Second)), r.Listeners.Receive(r.previous))
+	return errors.Join(r.previous.SetReadDeadline(time.Now().Add(time.Second)), r.Listeners.Receive(r.previous), r.previous.SetReadDeadline(time.Time{}))
 }
 
 // Open creates the Proxy.
@@ -93,11 +94,16 @@ func (r *Router) Run(ctx context.Context) error {
 	return r.Proxy.Run(ctx)
 }
 
+// relieve tells the last stand-in to stop, and takes over its relayed connections.
 func (r *Router) relieve() {
-	if r.previous != nil {
-		_, _ = r.previous.Write([]byte{'\n'}) // it may have exited
-		_ = r.previous.Close()
+	if r.previous == nil || r.relieved.Swap(true) {
+		return
 	}
+	_, _ = r.previous.Write([]byte{'\n'}) // it may have exited
+	go func() {
+		listeners.ReceivePairs(r.previous, r.Adopt)
+		_ = r.previous.Close()
+	}()
 }
 
 // SetFailed implements routing.FailureSink.
@@ -112,7 +118,7 @@ func (r *Router) SetFailed(failed []forestall.ResourceID) {
 func (r *Router) current() update {
 	routes, listening, fenced := r.Routes(), r.Addresses(), map[string]bool{}
 	for _, route := range routes {
-		if route.Listen.HoldsSessions() || !r.cfg.Authority(route.Group, math.MaxUint64) { // only a multi-writer group has any epoch
+		if route.Listen.HoldsSessions() || !r.MultiWriter(route.Group) {
 			fenced[route.Listen.Address] = true
 		}
 	}
@@ -135,11 +141,15 @@ func (r *Router) HandOver(ctx context.Context, command []string, settings any) (
 		return 0, nil
 	}
 	first := r.current()
-	updates, err := r.start(command, settings, first)
+	updates, standIn, err := r.start(command, settings, first)
 	if err != nil {
 		return 0, err
 	}
-	r.relieve()
+	defer func() { _ = standIn.Close() }()
+	if r.previous != nil && !r.relieved.Load() {
+		r.relieve()
+		time.Sleep(updateEvery) // for its connections
+	}
 	go func() {
 		for updates.Encode(r.current()) == nil {
 			time.Sleep(updateEvery)
@@ -148,21 +158,20 @@ func (r *Router) HandOver(ctx context.Context, command []string, settings any) (
 	return r.Release(ctx, func(g forestall.GroupID) bool {
 		_, served := first.Advice[g]
 		return served
-	}), nil
+	}, func(p listeners.Pair) error { return p.Send(standIn) }), nil
 }
 
 // start returns when the stand-in is ready.
-func (r *Router) start(command []string, settings any, first update) (*json.Encoder, error) {
+func (r *Router) start(command []string, settings any, first update) (*json.Encoder, *net.UnixConn, error) {
 	pair, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_SEQPACKET|syscall.SOCK_CLOEXEC, 0)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	theirs := os.NewFile(uintptr(pair[1]), "agent")
 	ours, err := packetConn(uintptr(pair[0]))
 	if err != nil {
-		return nil, errors.Join(err, theirs.Close())
+		return nil, nil, errors.Join(err, theirs.Close())
 	}
-	defer func() { _ = ours.Close() }()
 	cmd := exec.Command(command[0], command[1:]...)
 	cmd.Stderr, cmd.ExtraFiles, cmd.SysProcAttr = os.Stderr, []*os.File{theirs}, &syscall.SysProcAttr{Setsid: true}
 	in, err := cmd.StdinPipe()
@@ -170,7 +179,7 @@ func (r *Router) start(command []string, settings any, first update) (*json.Enco
 		err = cmd.Start()
 	}
 	if err = errors.Join(err, theirs.Close()); err != nil {
-		return nil, err
+		return nil, nil, errors.Join(err, ours.Close())
 	}
 	defer time.AfterFunc(respondWithin, func() { _, _ = ours.Close(), in.Close() }).Stop()
 	updates := json.NewEncoder(in)
@@ -178,9 +187,9 @@ func (r *Router) start(command []string, settings any, first update) (*json.Enco
 		_, err = ours.Read(make([]byte, 1))
 	}
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("the stand-in did not become ready: %w", err), cmd.Process.Kill())
+		return nil, nil, errors.Join(fmt.Errorf("the stand-in did not become ready: %w", err), cmd.Process.Kill(), ours.Close())
 	}
-	return updates, nil
+	return updates, ours, nil
 }
 
 // packetConn takes over a descriptor.

@@ -40,7 +40,8 @@ type standIn struct {
 	router    *proxy.Proxy
 	listeners listeners.Set
 	latest    atomic.Pointer[update]
-	claimants atomic.Int32 // new agents that have the listeners, and have yet to relieve it
+	claimants atomic.Int32                 // new agents that have the listeners, and have yet to relieve it
+	successor atomic.Pointer[net.UnixConn] // to the agent that has relieved it
 }
 
 // Run is the stand-in process. updates is its standard input, after the settings.
@@ -75,6 +76,7 @@ func Run(ctx context.Context, updates *json.Decoder, cfg Config) error {
 	}()
 	ctx, relieve := context.WithCancel(ctx)
 	defer relieve()
+	go listeners.ReceivePairs(agent, s.router.Adopt)
 	go s.offer(successors, relieve)
 	if _, err = agent.Write([]byte{'\n'}); err == nil {
 		s.await(ctx, orphaned)
@@ -83,7 +85,11 @@ func Run(ctx context.Context, updates *json.Decoder, cfg Config) error {
 	s.listeners.CloseUnused()
 	limit, cancel := context.WithTimeout(serving, FinishWithin)
 	defer cancel()
-	left := s.router.Release(limit, func(forestall.GroupID) bool { return true })
+	var pass func(listeners.Pair) error
+	if next := s.successor.Load(); next != nil {
+		pass = func(p listeners.Pair) error { return p.Send(next) }
+	}
+	left := s.router.Release(limit, func(forestall.GroupID) bool { return true }, pass)
 	defer s.Router.Log.Info("the stand-in has stopped", "unfinished_requests", left)
 	stop()
 	return errors.Join(err, <-stopped)
@@ -125,8 +131,10 @@ func (s *standIn) offer(l *net.UnixListener, relieve func()) {
 		go func() {
 			defer s.claimants.Add(-1)
 			if c.SetWriteDeadline(time.Now().Add(respondWithin)) == nil && s.listeners.Send(c) == nil {
-				if n, _ := c.Read(make([]byte, 1)); n > 0 {
+				if n, _ := c.Read(make([]byte, 1)); n > 0 && c.SetWriteDeadline(time.Now().Add(FinishWithin)) == nil {
+					s.successor.Store(c)
 					relieve()
+					return
 				}
 			}
 			_ = c.Close()
