@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 	"io"
-	"net"
 	"net/http"
+	"runtime/debug"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -51,7 +51,8 @@ type http1Client struct {
 // serveHTTP1 handles a client until its connection is closed.
 func (v *httpClientConn) serveHTTP1(conn *http1.Conn) {
 	c := &http1Client{Conn: conn, conn: v}
-	stop := context.AfterFunc(v.port.serving, func() { _ = v.Close() })
+	defer context.AfterFunc(v.port.serving, func() { _ = v.Close() })()
+	defer c.close()
 	if c.awaitFirstRequest() {
 		for c.serveRequest() {
 			if c.endWatch(); c.AwaitRequest() != nil {
@@ -59,9 +60,15 @@ func (v *httpClientConn) serveHTTP1(conn *http1.Conn) {
 			}
 		}
 	}
+}
+
+// close must be deferred. Like net/http's server, it keeps a panic from stopping the agent, which holds leases.
+func (c *http1Client) close() {
+	if fault := recover(); fault != nil {
+		c.conn.port.p.cfg.Log.Error("internal error while serving an HTTP client", "err", fault, "stack", string(debug.Stack()))
+	}
 	_ = c.Close()
 	c.conn.end(nil)
-	stop()
 }
 
 func (c *http1Client) awaitFirstRequest() bool {
@@ -142,7 +149,7 @@ func (c *http1Client) upload() *upload {
 	case r.Header["Expect"] != nil:
 		time.AfterFunc(continueWithin, func() { c.inform(r, http.StatusContinue, nil) })
 	}
-	return newUpload(&http1Body{r.Body, c}, nil)
+	return newUpload(&http1Body{r.Body, c}, replayMax, nil)
 }
 
 // http1Body is the body of a request that is still arriving.
@@ -274,47 +281,4 @@ func (c *http1Client) finish(data []byte, trailer http.Header) error {
 func (c *http1Client) interrupt() {
 	c.closing.Store(true)
 	_ = c.SetWriteDeadline(time.Now().Add(lateResponseWait)) // fails only if it is closed
-}
-
-// tunnel relays both directions after a protocol switch. It ends with the endpoint's side, so that an idle
-// client cannot delay a drain.
-func (c *http1Client) tunnel(x *exchange) outcome {
-	if !x.unwatch() || c.finish(nil, nil) != nil { // from now on, the client may close its side first
-		return x.abort(errClientGone)
-	}
-	backend := x.http1.Conn
-	go func() { // ends when the client's connection is closed
-		c.endWatch()
-		if pipe(backend.Conn, c.Conn, func(n int) { x.e.bytes.Add(uint64(n)) }) == nil {
-			closeWrite(backend.Conn)
-		} else {
-			c.conn.end(errClientGone)
-			x.halt()
-		}
-	}()
-	err := pipe(c.Conn.Conn, backend, func(n int) {
-		x.req.sent += int64(n)
-		x.e.bytes.Add(uint64(n))
-		x.meter.update(x.meter.received)
-	})
-	if errors.Is(err, net.ErrClosed) {
-		return x.abort(err)
-	}
-	return x.end(served)
-}
-
-// pipe copies data until EOF, when it returns nil, or until an error.
-func pipe(to io.Writer, from *http1.Conn, count func(bytes int)) error {
-	for {
-		data, err := from.Next()
-		if err == nil {
-			count(len(data))
-			_, err = to.Write(data)
-		}
-		if err == io.EOF {
-			return nil
-		} else if err != nil {
-			return err
-		}
-	}
 }

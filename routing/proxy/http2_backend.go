@@ -11,11 +11,14 @@ import (
 	"net/textproto"
 	"net/url"
 	"strings"
+	"time"
 
 	"golang.org/x/net/http2"
 
 	"github.com/forestall/forestall/api/forestall"
 )
+
+var errInvalidStatus = errors.New("the response has a status that HTTP/2 does not allow")
 
 // outgoing returns the request for net/http's HTTP/2 client, without its body.
 func (r *request) outgoing(ctx context.Context) *http.Request {
@@ -30,7 +33,7 @@ func (r *request) outgoing(ctx context.Context) *http.Request {
 }
 
 func (x *exchange) sendHTTP2() (err error) {
-	r := x.req
+	r, reused, sent := x.req, x.http2 != nil, time.Now()
 	ctx, cancel := context.WithCancel(x.ctx)
 	if x.halt = cancel; x.http2 == nil {
 		if err := startHTTP2(ctx, x.link, r); err != nil {
@@ -49,15 +52,21 @@ func (x *exchange) sendHTTP2() (err error) {
 		x.attachBody(out)
 		x.unwatch = context.AfterFunc(ctx, func() { _ = x.body.Close() }) // the HTTP/2 client ignores ctx while it waits for the body
 	}
-	if x.res, err = x.http2.RoundTrip(out); err == nil {
+	switch x.res, err = x.http2.RoundTrip(out); {
+	case err == nil && (x.res.StatusCode < http.StatusOK || x.res.StatusCode > 999):
+		return errInvalidStatus
+	case err == nil:
 		x.http2.share(r, x.e)
-	} else if unprocessed(err) {
+	case unprocessed(err), reused && r.safeToRepeat() && ctx.Err() == nil && time.Since(sent) < closeRace && !errors.As(err, new(http2.StreamError)):
 		return errors.Join(errNotCarried, err)
 	}
 	return err
 }
 
 func (x *exchange) onInformational(status int, h textproto.MIMEHeader) error {
+	if status == http.StatusSwitchingProtocols {
+		return errInvalidStatus
+	}
 	x.req.client.inform(x.req, status, http.Header(h))
 	return nil
 }

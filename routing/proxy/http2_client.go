@@ -100,7 +100,11 @@ func (c *http2Client) upload() *upload {
 	}
 	ctx, cancel := r.cancellable(r.ctx)
 	r.ctx = ctx
-	return newUpload(r.Body, &stallWatch{rt: r.rt, exceed: func() { cancel(errStalled) }})
+	keep := replayMax
+	if r.grpc {
+		keep = replayMaxCall
+	}
+	return newUpload(r.Body, keep, &stallWatch{rt: r.rt, exceed: func() { cancel(errStalled) }})
 }
 
 func (c *http2Client) inform(_ *request, status int, h http.Header) {

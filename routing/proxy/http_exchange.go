@@ -83,7 +83,7 @@ func (x *exchange) onUpload(bytes int, _ bool) {
 }
 
 // accept chooses the response for the client. An endpoint has served a request for an event stream or a
-// WebSocket by opening it, however that ends.
+// WebSocket by opening it. If it breaks the stream later, that counts as another outcome.
 func (x *exchange) accept() {
 	x.mu.Lock()
 	x.accepted = true
@@ -205,6 +205,9 @@ func (x *exchange) count(how outcome) {
 	m.update(func(now time.Time) {
 		if m.open && m.weighs && x.settled && how.isFailure() {
 			m.requests.Fail()
+		}
+		if !m.open && how == broken {
+			m.counts[broken]++
 		}
 		m.settle(how.forBalancer(), now)
 		m.end(how, now)

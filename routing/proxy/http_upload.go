@@ -3,6 +3,7 @@ package proxy
 import (
 	"io"
 	"net/http"
+	"slices"
 	"sync"
 	"time"
 )
@@ -10,6 +11,8 @@ import (
 const (
 	// replayMax is how much of a request body is kept, so that the request can be sent again.
 	replayMax = 64 << 10
+	// replayMaxCall applies to gRPC, whose clients keep as much.
+	replayMaxCall = 256 << 10
 	// gatherFor is how long the router waits for the end of a body of unknown length, which for a unary gRPC
 	// call follows its headers at once.
 	gatherFor = 5 * time.Millisecond
@@ -26,6 +29,7 @@ type upload struct {
 	current  *uploadReader
 	data     []byte
 	consumed int // bytes of data that current has read
+	keep     int // see replayMax
 	partial  bool
 	filling  bool
 	closed   bool
@@ -39,8 +43,8 @@ type uploadReader struct {
 }
 
 // newUpload begins to read source.
-func newUpload(source io.Reader, stall *stallWatch) *upload {
-	u := &upload{source: source, stall: stall, filling: true}
+func newUpload(source io.Reader, keep int, stall *stallWatch) *upload {
+	u := &upload{source: source, keep: keep, stall: stall, filling: true}
 	u.changed.L = &u.mu
 	go u.fill()
 	return u
@@ -135,7 +139,10 @@ func (u *upload) fill() {
 	for more := true; more; {
 		n, err := u.source.Read(chunk)
 		u.mu.Lock()
-		if u.consumed > 0 && len(u.data)+n > replayMax {
+		if u.consumed > 0 && len(u.data)+n > u.keep {
+			if u.keep > replayMax { // give up the larger buffer
+				u.data, u.consumed, u.keep = slices.Clone(u.data[u.consumed:]), 0, replayMax
+			}
 			u.data, u.consumed, u.partial = append(u.data[:0], u.data[u.consumed:]...), 0, true
 		}
 		u.data, u.err = append(u.data, chunk[:n]...), err

@@ -126,6 +126,44 @@ func TestEachRequestHasOneFinalOutcome(t *testing.T) {
 	}
 }
 
+func TestPagesWithManyNamesShareTheirHistory(t *testing.T) {
+	eachVersion(t, func(t *testing.T, p *Proxy, client *http.Client, _ *prometheus.Registry) {
+		for i := range 40 {
+			play(client, "/product/"+strings.Repeat("a", i+1), "20ms", time.Minute)
+		}
+		play(client, "/product/new", "1h", 3*time.Second)
+		if time.Sleep(time.Second); counts(t, p, "a").Unanswered != 1 {
+			t.Errorf("%+v", counts(t, p, "a"))
+		}
+	})
+}
+
+func TestWebSocketFailsOnlyIfAMessageEndsIt(t *testing.T) {
+	const message, bye = "\x81\x80mask", "\x88\x80mask"
+	for _, c := range []struct {
+		sent, reply string
+		failed      uint64
+	}{{message, "", 1}, {message, "\x88\x00", 0}, {bye, "", 0}} {
+		synctest.Test(t, func(t *testing.T) {
+			const upgrade = "Connection: Upgrade\r\nUpgrade: websocket\r\n\r\n"
+			p, client := routeInMemory(t, Config{}, forestall.ProtocolHTTP, func(w http.ResponseWriter, _ *http.Request) {
+				conn, in, _ := http.NewResponseController(w).Hijack()
+				_, _ = io.WriteString(conn, "HTTP/1.1 101 X\r\n"+upgrade)
+				_, _ = in.Discard(len(c.sent))
+				_, _ = io.WriteString(conn, c.reply)
+				_ = conn.Close()
+			})
+			conn, err := client.Transport.(*http.Transport).DialContext(t.Context(), "tcp", "router:80")
+			noError(t, err)
+			_, _ = io.WriteString(conn, "GET / HTTP/1.1\r\nHost: a\r\n"+upgrade+c.sent)
+			_, _ = io.Copy(io.Discard, conn)
+			if e := counts(t, p, "a"); conn.Close() != nil || e.Served != 1 || e.Failed != c.failed {
+				t.Errorf("%q: %+v", c.sent+c.reply, e)
+			}
+		})
+	}
+}
+
 func TestOpenRequestsShowWhetherTheyAdvance(t *testing.T) {
 	eachVersion(t, func(t *testing.T, p *Proxy, client *http.Client, _ *prometheus.Registry) {
 		go play(client, "/download", strings.Repeat("data 1s ", 20), time.Minute)

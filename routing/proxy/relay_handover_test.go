@@ -49,7 +49,7 @@ func TestRelayedConnectionContinuesInAnotherRouter(t *testing.T) {
 			p.Release(t.Context(), func(forestall.GroupID) bool { return true }, func(pair listeners.Pair) error { return pair.Send(out) })
 			_ = out.Close()
 		}(from)
-		listeners.ReceivePairs(in, to.Adopt)
+		listeners.ReceivePairs(in, to.Adopt, nil)
 		if counts(t, from, "a").Open != 0 {
 			t.Fatal("the connection was not released")
 		}

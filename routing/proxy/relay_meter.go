@@ -25,7 +25,7 @@ func newRelayMeter(m *meter, adopted bool) *relayMeter {
 		m.heard, m.weighs = time.Now(), false
 		return &relayMeter{meter: m, timed: true}
 	}
-	m.kind, m.open, m.quiet = greeting, true, time.Now()
+	m.kind, m.open, m.quiet = pace.Greeting, true, time.Now()
 	return &relayMeter{meter: m, connected: m.quiet}
 }
 
@@ -68,7 +68,7 @@ func (m *relayMeter) onResponse(chunk []byte) {
 			return
 		}
 		if first && !asked {
-			m.begin(expected{kind: greeting}, m.connected)
+			m.begin(expected{kind: pace.Greeting}, m.connected)
 		}
 		m.responded(asked && !m.timed, now)
 		if asked && !m.timed && status == 0 {
@@ -91,9 +91,6 @@ func (m *relayMeter) onResponse(chunk []byte) {
 		m.settle(balance.Answered, now)
 	})
 }
-
-// greeting is the kind of the data that an endpoint sends before any request.
-const greeting = pace.Session + 1
 
 func statusIn(response []byte) int {
 	if len(response) < 12 || !bytes.HasPrefix(response, []byte("HTTP/1.")) {

@@ -54,6 +54,7 @@ var suites = []suite{
 	{pkg: "agent/act"},
 	{pkg: "routing", drawn: true},
 	{pkg: "routing/proxy"},
+	{pkg: "internal/traffic"},
 	{pkg: "server/evidence"},
 	{pkg: "agent/collect"},
 	{pkg: "internal/analysis/playback"},

@@ -41,7 +41,15 @@ func TestAgentRestartFailsNoRequest(t *testing.T) {
 		check(err)
 		_, err = io.WriteString(slow, "GET /healthz HTTP/1.1\r\nHost: shop\r\nContent-Length: 2\r\n\r\n1")
 		check(errors.Join(err, slow.SetDeadline(time.Now().Add(time.Minute)), agent.Signal(syscall.SIGTERM)))
-		wait(t, 2*time.Second)
+		if wait(t, 2*time.Second); starts == 2 { // only the stand-in gets these requests
+			check(local.Until(t.Context(), 20*time.Second, "the stand-in's clients in the status", func(context.Context) (bool, error) {
+				res, err := http.Get("http://" + listen + "/missing")
+				if err != nil {
+					return false, err
+				}
+				return strings.Contains(must(t, c.Command("forestall", "group", "describe", "shop")), "4xx"), res.Body.Close()
+			}))
+		}
 		_, err = io.WriteString(slow, "2")
 		check(err)
 		res, err := http.ReadResponse(bufio.NewReader(slow), nil)

@@ -126,8 +126,8 @@ func (s *Set) Send(to *net.UnixConn) (err error) {
 func (s *Set) Receive(from *net.UnixConn) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for {
-		address, all, err := receive(from, net.FileListener)
+	for text := make([]byte, maxPacket); ; {
+		address, all, err := receive(from, text, net.FileListener)
 		if err != nil || len(all) == 0 {
 			return err
 		}

@@ -11,6 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+const maxPacket = 128 << 10
+
 // Pair is a client's connection, and the one to the resource that it is relayed to.
 type Pair struct {
 	Group, Resource string
@@ -22,12 +24,17 @@ func (p Pair) Send(to *net.UnixConn) error {
 	return send(to, p.Group+" "+p.Resource, nil, p.Client, p.Backend)
 }
 
-// ReceivePairs calls adopt for each pair that arrives, until the sender has closed the socket.
-func ReceivePairs(from *net.UnixConn, adopt func(Pair)) {
-	for {
-		label, conns, err := receive(from, net.FileConn)
+// ReceivePairs calls adopt for each pair that arrives, and other for each packet without one, until the sender
+// has closed the socket.
+func ReceivePairs(from *net.UnixConn, adopt func(Pair), other func(packet string)) {
+	for text := make([]byte, maxPacket); ; {
+		label, conns, err := receive(from, text, net.FileConn)
 		if label == "" {
 			return
+		}
+		if len(conns) == 0 {
+			other(label)
+			continue
 		}
 		var p Pair
 		if p.Group, p.Resource, _ = strings.Cut(label, " "); err == nil && len(conns) == 2 {
@@ -58,9 +65,9 @@ func send(to *net.UnixConn, label string, fds []int, sockets ...syscall.Conn) er
 	return errors.Join(closed, err)
 }
 
-// receive reads one packet, and opens its sockets. The label is empty if there is no packet.
-func receive[S io.Closer](from *net.UnixConn, open func(*os.File) (S, error)) (label string, sockets []S, err error) {
-	text, rights := make([]byte, 512), make([]byte, unix.CmsgSpace(8))
+// receive reads one packet into text, and opens its sockets. The label is empty if there is no packet.
+func receive[S io.Closer](from *net.UnixConn, text []byte, open func(*os.File) (S, error)) (label string, sockets []S, err error) {
+	rights := make([]byte, unix.CmsgSpace(8))
 	n, size, _, _, err := from.ReadMsgUnix(text, rights)
 	if err != nil {
 		return "", nil, err

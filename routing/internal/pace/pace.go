@@ -21,32 +21,34 @@ const (
 	maxKinds                             = 256
 )
 
-// Kind identifies similar requests.
-type Kind uint64
+// Kind identifies similar requests. Its family is the same without the last segment of the path.
+type Kind struct{ own, family hash }
 
-// Session is the kind of the first response on a connection whose protocol is unknown.
-const Session Kind = 0
+type hash uint64
+
+// The kinds of the first data on a connection whose protocol is unknown: after a request, and before any.
+var Session, Greeting = Kind{}, Kind{own: 1}
 
 // KindOf returns the kind of a request. It ignores the values in the query, and path segments that look like IDs.
 func KindOf(method, target string) Kind {
 	path, query, _ := strings.Cut(target, "?")
-	k := Kind(14695981039346656037).with(method)
-	for segment := range strings.SplitSeq(path, "/") {
-		k = k.with(segment)
+	k, family := hash(14695981039346656037).with(method), hash(0)
+	for segment := range strings.SplitSeq(strings.TrimSuffix(path, "/"), "/") {
+		k, family = k.with(segment), k
 	}
 	for parameter := range strings.SplitSeq(query, "&") {
 		name, _, _ := strings.Cut(parameter, "=")
-		k = k.with(name)
+		k, family = k.with(name), family.with(name)
 	}
-	return k
+	return Kind{k, ^family}
 }
 
 // with adds a word to an FNV-1a hash. Numbers, and words with more digits than a version has, are all alike.
-func (k Kind) with(word string) Kind {
+func (k hash) with(word string) hash {
 	const prime = 1099511628211
 	sum, digits := k, 0
 	for _, c := range []byte(word) {
-		if sum = (sum ^ Kind(c)) * prime; '0' <= c && c <= '9' {
+		if sum = (sum ^ hash(c)) * prime; '0' <= c && c <= '9' {
 			digits++
 		}
 	}
@@ -77,7 +79,7 @@ func Waits(target string) bool {
 // Table holds the usual waits of one group's requests. It is safe for concurrent use, and its zero value is empty.
 type Table struct {
 	mu    sync.Mutex
-	kinds map[Kind]*history
+	kinds map[hash]*history
 }
 
 type history struct {
@@ -87,12 +89,12 @@ type history struct {
 	held    bool      // see Table.Held
 }
 
-func (t *Table) of(k Kind) *history {
+func (t *Table) of(k hash) *history {
 	if h := t.kinds[k]; h != nil {
 		return h
 	}
 	if t.kinds == nil {
-		t.kinds = map[Kind]*history{}
+		t.kinds = map[hash]*history{}
 	}
 	if len(t.kinds) >= maxKinds {
 		t.evict()
@@ -103,7 +105,7 @@ func (t *Table) of(k Kind) *history {
 
 // evict removes the rarest of a few random kinds.
 func (t *Table) evict() {
-	rarest, fewest, left := Session, uint64(maxSamples+1), 8
+	rarest, fewest, left := hash(0), uint64(maxSamples+1), 8
 	for k, h := range t.kinds {
 		if h.samples < fewest {
 			rarest, fewest = k, h.samples
@@ -119,7 +121,13 @@ func (t *Table) evict() {
 func (t *Table) Served(k Kind, wait time.Duration, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	h := t.of(k)
+	h := t.of(k.own)
+	if h.add(wait, now); h.samples == 1 && k.family != 0 {
+		t.of(k.family).add(wait, now)
+	}
+}
+
+func (h *history) add(wait time.Duration, now time.Time) {
 	if h.samples >= firstSamples && now.Sub(h.at) < time.Second {
 		return
 	}
@@ -136,7 +144,7 @@ func (t *Table) Served(k Kind, wait time.Duration, now time.Time) {
 func (t *Table) Held(k Kind) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.of(k).held = true
+	t.of(k.own).held = true
 }
 
 // Overdue reports whether a request has waited far longer than is usual. suspect decides for a kind about
@@ -147,11 +155,18 @@ func (t *Table) Overdue(k Kind, wait time.Duration, suspect bool) bool {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	h := t.kinds[k]
+	if family := t.kinds[k.family]; k.family != 0 && family != nil && family.samples >= firstSamples { // so many names are IDs too
+		suspect = family.exceeds(wait)
+	}
+	h := t.kinds[k.own]
 	if h == nil {
 		return suspect
 	}
+	return h.exceeds(wait) && (h.samples >= minSamples || suspect && !h.held)
+}
+
+func (h *history) exceeds(wait time.Duration) bool {
 	usual := h.waits.Quantile(usualShare)
 	unbounded := usual >= forestall.LatencyBound(len(h.waits)-2)
-	return !unbounded && wait > overdueFactor*usual && (h.samples >= minSamples || suspect && !h.held)
+	return !unbounded && wait > overdueFactor*usual
 }

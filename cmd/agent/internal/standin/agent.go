@@ -58,11 +58,13 @@ type Router struct {
 	Listeners listeners.Set
 
 	cfg      proxy.Config
-	previous *net.UnixConn // to the stand-in of the last agent; may be nil
+	previous *net.UnixConn   // to the stand-in of the last agent; may be nil
+	clients  routing.Clients // may be nil
 	relieved atomic.Bool
 
-	mu     sync.Mutex // guards failed
-	failed []forestall.ResourceID
+	mu       sync.Mutex // guards the fields below
+	standIns []*reports
+	failed   []forestall.ResourceID
 }
 
 // Inherit receives the listeners of a stand-in whose socket is in dir, if one is running.
@@ -89,21 +91,21 @@ func (r *Router) Open(cfg proxy.Config) (err error) {
 
 // Run is like Proxy.Run, and relieves the last agent's stand-in.
 func (r *Router) Run(ctx context.Context) error {
-	defer time.AfterFunc(overlap, r.relieve).Stop()
+	if r.previous != nil {
+		go r.follow(r.previous, false)
+	}
+	defer time.AfterFunc(overlap, func() { r.relieve() }).Stop()
 	defer time.AfterFunc(claimWithin, r.Listeners.CloseUnused).Stop()
 	return r.Proxy.Run(ctx)
 }
 
-// relieve tells the last stand-in to stop, and takes over its relayed connections.
-func (r *Router) relieve() {
+// relieve tells the last stand-in to stop, and to pass on its relayed connections. It reports whether that was due.
+func (r *Router) relieve() bool {
 	if r.previous == nil || r.relieved.Swap(true) {
-		return
+		return false
 	}
-	_, _ = r.previous.Write([]byte{'\n'}) // it may have exited
-	go func() {
-		listeners.ReceivePairs(r.previous, r.Adopt)
-		_ = r.previous.Close()
-	}()
+	_, err := r.previous.Write([]byte{'\n'})
+	return err == nil
 }
 
 // SetFailed implements routing.FailureSink.
@@ -145,9 +147,8 @@ func (r *Router) HandOver(ctx context.Context, command []string, settings any) (
 	if err != nil {
 		return 0, err
 	}
-	defer func() { _ = standIn.Close() }()
-	if r.previous != nil && !r.relieved.Load() {
-		r.relieve()
+	go r.follow(standIn, true)
+	if r.relieve() {
 		time.Sleep(updateEvery) // for its connections
 	}
 	go func() {

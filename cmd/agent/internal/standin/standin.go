@@ -76,9 +76,10 @@ func Run(ctx context.Context, updates *json.Decoder, cfg Config) error {
 	}()
 	ctx, relieve := context.WithCancel(ctx)
 	defer relieve()
-	go listeners.ReceivePairs(agent, s.router.Adopt)
+	go listeners.ReceivePairs(agent, s.router.Adopt, func(string) {})
 	go s.offer(successors, relieve)
 	if _, err = agent.Write([]byte{'\n'}); err == nil {
+		go s.report(agent)
 		s.await(ctx, orphaned)
 	}
 	err = errors.Join(err, successors.Close())
@@ -130,7 +131,8 @@ func (s *standIn) offer(l *net.UnixListener, relieve func()) {
 		s.claimants.Add(1)
 		go func() {
 			defer s.claimants.Add(-1)
-			if c.SetWriteDeadline(time.Now().Add(respondWithin)) == nil && s.listeners.Send(c) == nil {
+			if c.SetWriteDeadline(time.Now().Add(respondWithin)) == nil && s.listeners.Send(c) == nil && c.SetWriteDeadline(time.Time{}) == nil {
+				go s.report(c)
 				if n, _ := c.Read(make([]byte, 1)); n > 0 && c.SetWriteDeadline(time.Now().Add(FinishWithin)) == nil {
 					s.successor.Store(c)
 					relieve()
