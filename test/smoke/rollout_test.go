@@ -97,7 +97,7 @@ func TestRollout(t *testing.T) {
 	}
 
 	finish = load(t, c.Dir, listen)
-	if output, err := start("1.3"); err == nil || !strings.Contains(output, "requests through the routers fail") {
+	if output, err := start("1.3"); err == nil || !strings.Contains(output, "client requests failed") {
 		t.Error("a release that fails requests but passes its probes was not rolled back for errors")
 	}
 	finish()

@@ -261,6 +261,7 @@ test("web UI against a real cluster", async (t) => {
     await panel("Recent rollouts").getByRole("link", { name: "Rollout" }).click();
     await see("(canary)", panel("Canary comparison"));
     await see("reached 25%");
+    await see(/^Pass$/, field("Checks").getByRole("row", { name: "Unanswered requests" }));
     await see(/0 of \d instances updated/, panel("Timeline"));
     for (const name of ["(current)", "(canary)"])
       await see(/\d\/s/, field("Average traffic").getByRole("row", { name }));
