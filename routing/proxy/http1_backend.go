@@ -62,7 +62,7 @@ func (x *exchange) sendHTTP1() error {
 	}
 	x.unwatch = r.conn.closeWith(x.ctx, c)
 	sent, carried := time.Now(), x.writeRequest()
-	err := c.AwaitResponse()
+	err := x.e.idle.await(c)
 	if err == nil {
 		if err = x.readResponse(); err == nil && reused && x.res.Close && x.res.StatusCode < http.StatusBadRequest {
 			x.e.idle.noteNotice()

@@ -17,6 +17,11 @@ const (
 	// distrustFor is how long requests that cannot be repeated get new connections, after an endpoint has closed
 	// one without notice. It may do that again just when such a request arrives.
 	distrustFor = 24 * time.Hour
+	// A server that handles one connection at a time would serve no other, and no probe, while the router keeps
+	// one. So connections carry only trialUses requests until a new one has got a response beside an idle one. If
+	// the idle one expires first, none is kept for a pause, which begins at firstPause and grows.
+	trialUses  = 4
+	firstPause = 15 * time.Second
 )
 
 // backendConn is an HTTP/1 connection to an endpoint.
@@ -26,6 +31,7 @@ type backendConn struct {
 	key              poolKey
 	halt             func() // closes it
 	opened, lastUsed time.Time
+	uses             int
 }
 
 // idlePool holds the unused HTTP/1 connections to one endpoint. The zero value is empty and closed.
@@ -36,6 +42,12 @@ type idlePool struct {
 	open     bool           // it takes connections
 	closedAt time.Time      // see distrustFor
 	noticeAt time.Time      // see noteNotice
+
+	// See trialUses.
+	concurrent bool
+	waiting    int // new connections without a response
+	pause      time.Duration
+	pausedAt   time.Time
 }
 
 // newBackendConn begins to use HTTP/1 on the new connection of l.
@@ -73,13 +85,28 @@ func (p *idlePool) pop(key poolKey) *backendConn {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for i, c := range slices.Backward(p.conns) {
-		if c.key == key && now.Sub(c.lastUsed) < idleFor {
+		if c.key == key && now.Sub(c.lastUsed) < idleFor && (p.concurrent || c.uses < trialUses) {
 			p.conns = slices.Delete(p.conns, i, i+1)
 			c.rt.p.idleConns.Return(&c.rt.idleConns)
 			return c
 		}
 	}
 	return nil
+}
+
+// await waits for the first byte of the next response on c.
+func (p *idlePool) await(c *backendConn) error {
+	if c.uses > 0 {
+		return c.AwaitResponse()
+	}
+	p.mu.Lock()
+	p.waiting++
+	p.mu.Unlock()
+	err := c.AwaitResponse()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.waiting, p.concurrent = p.waiting-1, p.concurrent || err == nil && len(p.conns) > 0
+	return err
 }
 
 // noteClosed records that the endpoint has closed a connection without notice.
@@ -103,9 +130,9 @@ func (p *idlePool) put(c *backendConn) bool {
 	c.Release()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	c.lastUsed = time.Now()
+	c.lastUsed, c.uses = time.Now(), c.uses+1
 	outdated := c.lastUsed.Sub(c.opened) > maxConnAge || c.opened.Before(p.noticeAt)
-	if !p.open || outdated || c.Buffered() > 0 || !c.rt.p.idleConns.Take(&c.rt.idleConns) {
+	if !p.open || c.lastUsed.Sub(p.pausedAt) < p.pause || outdated || c.Buffered() > 0 || !c.rt.p.idleConns.Take(&c.rt.idleConns) {
 		return false
 	}
 	if p.conns = append(p.conns, c); p.sweeper == nil {
@@ -117,6 +144,10 @@ func (p *idlePool) put(c *backendConn) bool {
 func (p *idlePool) sweep() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if !p.concurrent && p.waiting > 0 && len(p.conns) > 0 && time.Since(p.conns[0].lastUsed) >= idleFor {
+		p.pausedAt, p.pause = time.Now(), min(max(firstPause, 4*p.pause), distrustFor)
+		p.closeUnusedSince(p.pausedAt)
+	}
 	if p.closeUnusedSince(time.Now().Add(-idleFor)); len(p.conns) == 0 {
 		p.sweeper = nil
 	} else {

@@ -9,7 +9,10 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"golang.org/x/net/netutil"
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/routing"
@@ -115,5 +118,41 @@ func TestDrainAndFailureCloseIdleConnections(t *testing.T) {
 			t.Errorf("%s: a connection is still in the pool", name)
 		}
 		until(t, func() bool { return b.open.Load() == 0 })
+	}
+}
+
+func TestServerWithOneConnectionAtATimeIsNotOccupied(t *testing.T) {
+	for _, serial := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			m := newHTTPFixture(t, "a")
+			l, err := m.net.Host("a").Listen(81)
+			if noError(t, err); serial {
+				l = netutil.LimitListener(l, 1)
+			}
+			var opened atomic.Int64
+			server := &http.Server{Handler: http.HandlerFunc(scripted), ConnState: func(_ net.Conn, s http.ConnState) {
+				if s == http.StateNew {
+					opened.Add(1)
+				}
+			}}
+			go func() { _ = server.Serve(l) }()
+			defer func() { _ = server.Close() }()
+			r := m.proxy.Routes()[0]
+			r.Version, r.Listen.Protocol, r.Endpoints = 2, forestall.ProtocolHTTP, []forestall.Endpoint{end("a", "a:81", 100)}
+			noError(t, m.proxy.Apply(t.Context(), r))
+			client := &http.Client{Timeout: time.Second, Transport: &http.Transport{DialContext: m.net.Host("client").DialContext, DisableKeepAlives: true}}
+			probe := time.AfterFunc(5*time.Second, func() {
+				if res, err := client.Get("http://a:81/"); err != nil || res.Body.Close() != nil {
+					t.Errorf("serial %t: the probe got %v", serial, err)
+				}
+			})
+			defer probe.Stop()
+			for range 200 {
+				play(client, "/", "50ms", time.Second)
+			}
+			if e := counts(t, m.proxy, "a"); e.Served != 200 || !serial && opened.Load() > 3 {
+				t.Errorf("serial %t: %d connections, %+v", serial, opened.Load(), e)
+			}
+		})
 	}
 }

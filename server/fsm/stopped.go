@@ -40,11 +40,19 @@ func (t *tx) stopIfReplaced(r *forestall.Resource, m *pendingTransition) {
 	case !t.Has(PositiveProof):
 	case was:
 		r.Stopped = is && m.before.Stopped
-	case is && m.operation.Progress != nil && !m.group.Spec.IsWorker():
+	case is && m.operation.Progress != nil && !m.group.Spec.IsWorker() && !t.mayRelayData(m.group, *r, m.operation):
 		if r.Stopped, r.Reason = true, "replaced by a rollout, and stopped"; r.Health != forestall.HealthFailed {
 			r.Health, r.HealthSince = forestall.Unknown, t.now
 		}
 	}
+}
+
+// mayRelayData reports whether another resource may get the writes of the destination of o only through r.
+// With ${source}, each instance replicates with the one that it was started from.
+func (t *tx) mayRelayData(g forestall.Group, r forestall.Resource, o forestall.Operation) bool {
+	return (!FreshStart(g.Spec) || !FreshStart(g.SpecFor(r))) && slices.ContainsFunc(t.ResourcesOf(r.Group), func(m forestall.Resource) bool {
+		return m.ID != r.ID && m.ID != o.Destination && m.ID != o.Baseline && !m.Stopped
+	})
 }
 
 // changeState prepares the service g for the state in its new spec. A stopped service is not probed, so a
