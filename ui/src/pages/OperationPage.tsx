@@ -71,7 +71,8 @@ function Comparison({ operation, waiting }: { operation: Message<"Operation">; w
       {canary && (
         <>
           <Text>
-            Release <b>{rollout.artifact}</b> reached {weight}% of one instance’s traffic. Steps: {rollout.steps?.join("%, ")}%.
+            Release <b>{rollout.artifact}</b> reached {weight}% of one instance’s traffic. Steps:{" "}
+            {rollout.steps?.join("%, ")}%.
           </Text>
           <Progress aria-label="Traffic share of the canary" value={weight} />
           {verdict && (
