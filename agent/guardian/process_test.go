@@ -67,8 +67,16 @@ func writers(dir string) ([]procset.Proc, error) {
 	return procset.Find(func(p procset.Proc) bool { return p.Bears(markOf(dir)) })
 }
 
+// stopWriter kills the known writers first, as the agent's fencer does, because a scan of all processes is slow on a busy host.
 func stopWriter(dir string) func(context.Context, forestall.ResourceID) error {
 	return func(ctx context.Context, _ forestall.ResourceID) error {
+		known, _ := os.ReadFile(filepath.Join(dir, "writers")) // the scan finds any others
+		for field := range strings.FieldsSeq(string(known)) {
+			pid, _ := strconv.Atoi(field)
+			if p, ok := procset.Look(pid); ok && p.Bears(markOf(dir)) {
+				_ = p.Signal(syscall.SIGKILL)
+			}
+		}
 		return procset.Kill(ctx, func() ([]procset.Proc, error) { return writers(dir) })
 	}
 }
@@ -120,6 +128,9 @@ func appendForever(dir string) error {
 		cmd.Env = append(os.Environ(), "CHILD=1")
 		cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 		if err := cmd.Start(); err != nil {
+			return err
+		}
+		if err := os.WriteFile(filepath.Join(dir, "writers"), fmt.Appendln(nil, os.Getpid(), cmd.Process.Pid), 0o600); err != nil {
 			return err
 		}
 	}

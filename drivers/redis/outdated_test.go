@@ -136,7 +136,8 @@ func TestPrimaryWithOlderDataIsNotPromoted(t *testing.T) {
 }
 
 func TestOrdinaryRestartsAndSwitchoversKeepNoCopy(t *testing.T) {
-	g := newReplicated(t, map[string]string{"aof-timestamp-enabled": "yes"})
+	// With everysec, Redis postpones its writes while the disk is slow, and a crash would lose them.
+	g := newReplicated(t, map[string]string{"aof-timestamp-enabled": "yes", "appendfsync": "always"})
 	conformance.Until(t, "an idle primary writes no marks", func() bool {
 		before := g.Observe(t, g.writer).Data.Replayed
 		return g.Observe(t, g.writer).Data.Replayed == before
