@@ -82,7 +82,7 @@ type Config struct {
 	RestartGrace forestall.Duration `json:"restart_grace"`
 	// RouterGrace makes a stopping agent refuse new connections, so that a load balancer uses
 	// another router. It is how long the agent then waits for its requests and streams, up to
-	// 1m. Default: 0s, which keeps the listeners open for the next agent.
+	// 1m. With 0s, the listeners stay open for the next agent. Default: 0s.
 	RouterGrace forestall.Duration `json:"router_grace,omitempty"`
 	// AccessLog is the absolute path of a file that gets a line of JSON for each request or
 	// connection through the router. Default: none.
