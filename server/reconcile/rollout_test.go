@@ -150,6 +150,7 @@ func TestCanaryAnalysisOfMirroredRequests(t *testing.T) {
 	}
 }
 
+// A destination responds slowly while its caches are empty, which must not fail the move.
 func TestDestinationIsNotComparedDuringWarmUp(t *testing.T) {
 	op := forestall.Operation{ID: "move", Kind: forestall.Switchover, Group: "shop", Source: "shop-1", Destination: "shop-2", State: forestall.Running, Step: "check", RequestedBy: "ann"}
 	beside := forestall.Operation{ID: "beside", Kind: forestall.PreProvision, Group: "shop", State: forestall.Running, Step: "first", RequestedBy: "ann"}
