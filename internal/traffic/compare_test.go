@@ -115,6 +115,19 @@ func TestOneVerySlowPageFailsACanary(t *testing.T) {
 	}
 }
 
+func TestTwoSlowFirstRequestsDoNotHoldAStep(t *testing.T) {
+	c := Comparison{Release: true}
+	for second := range int64(60) {
+		s := Sample{At: time.Unix(second, 0), HasPeers: true}
+		if s.Peers.Durations[0] = 5; second < 2 {
+			s.Canary.Durations.Add(time.Second)
+		}
+		if c.Add(s); c.Result() != forestall.Pass {
+			t.Fatalf("after %d s: %+v", second, c.Checks())
+		}
+	}
+}
+
 func TestResetCountersShowNoTraffic(t *testing.T) {
 	status := func(m forestall.MirrorStats) *forestall.RouterStatus {
 		return &forestall.RouterStatus{Endpoints: []forestall.EndpointStatus{{Resource: "a", Copies: &m}}}

@@ -62,7 +62,11 @@ func (s *slowness) chance(how slower) float64 {
 		if slow.rate() <= how.tolerance {
 			break
 		}
-		lowest = min(lowest, slow.chance(from(&s.peers, first-how.doublings), how.tolerance))
+		chance := slow.chance(from(&s.peers, first-how.doublings), how.tolerance)
+		if s.points == 0 && slow.bad < minBad { // the first requests of any release may be slow
+			chance = max(chance, 2*likely)
+		}
+		lowest = min(lowest, chance)
 	}
 	return lowest
 }
