@@ -147,6 +147,7 @@ func (r *Router) HandOver(ctx context.Context, command []string, settings any) (
 	if err != nil {
 		return 0, err
 	}
+	context.AfterFunc(ctx, func() { _ = standIn.SetWriteDeadline(time.Now()) }) // a hung stand-in must not block the agent's exit
 	go r.follow(standIn, true)
 	if r.relieve() {
 		time.Sleep(updateEvery) // for its connections
