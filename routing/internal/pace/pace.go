@@ -155,7 +155,7 @@ func (t *Table) Overdue(k Kind, wait time.Duration, suspect bool) bool {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if family := t.kinds[k.family]; k.family != 0 && family != nil && family.samples >= firstSamples { // so many names are IDs too
+	if family := t.kinds[k.family]; k.family != 0 && family != nil && family.samples >= firstSamples { // the last segment has many values, so it is an ID
 		suspect = family.exceeds(wait)
 	}
 	h := t.kinds[k.own]

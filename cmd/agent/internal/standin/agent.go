@@ -36,7 +36,7 @@ const (
 	updateEvery          = 100 * time.Millisecond
 )
 
-// update is what the stand-in routes by.
+// update holds the routes, hints and failed endpoints for the stand-in.
 type update struct {
 	Routes []forestall.Route
 	Advice map[forestall.GroupID]routing.Advice
@@ -99,7 +99,7 @@ func (r *Router) Run(ctx context.Context) error {
 	return r.Proxy.Run(ctx)
 }
 
-// relieve tells the last stand-in to stop, and to pass on its relayed connections. It reports whether that was due.
+// relieve tells the last stand-in to stop, and to pass on its relayed connections. It returns false if there is none.
 func (r *Router) relieve() bool {
 	if r.previous == nil || r.relieved.Swap(true) {
 		return false
