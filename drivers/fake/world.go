@@ -19,6 +19,7 @@ import (
 type World struct {
 	reaches func(from, to string) bool
 	began   time.Time
+	noHypervisor sync.Map // true, by location
 	memory  sync.Map // forestall.Bytes, by location
 
 	mu        sync.Mutex // guards the fields below, and those of every instance and workload

@@ -63,7 +63,7 @@ func (d nodeDriver) attempt(ctx context.Context, ref drivers.Ref, do func(*task)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	t := &task{nodeDriver: d, ref: ref}
-	if err := t.sleep(ctx, 0); err != nil {
+	if err := errors.Join(t.sleep(ctx, 0), d.checkHypervisor(ref)); err != nil {
 		return drivers.Result{}, err
 	}
 	if t.instance = d.find(ref); t.instance != nil {
@@ -282,7 +282,12 @@ func (d nodeDriver) Restart(ctx context.Context, ref drivers.Ref) (drivers.Resul
 }
 
 func (d nodeDriver) Drain(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
-	return d.run(ctx, ref, func(*task) error { return nil })
+	return d.run(ctx, ref, func(t *task) error {
+		if t.impairment(t.instance).NoSessions {
+			return errors.New("cannot query the server")
+		}
+		return nil
+	})
 }
 
 func (d nodeDriver) Drill(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
@@ -374,6 +379,9 @@ func (d nodeDriver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Obs
 	if t.instance == nil {
 		return o, nil
 	}
+	if err := d.checkHypervisor(ref); err != nil {
+ return forestall.Observed{Resource: ref.Resource, Running: "unknown", ReadyWhy: err.Error()}, nil
+}
 	timedOut := t.checkTimesOut(ctx)
 	if o.Address, o.Epoch = t.Address, t.epoch; t.PID != 0 {
 		o.Running, o.PIDs, o.ReadyWhy = "yes", 1, ""

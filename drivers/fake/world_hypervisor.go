@@ -11,6 +11,17 @@ import (
 // SetMemory sets the memory that a host has for VMs. By default it is unknown.
 func (w *World) SetMemory(location string, total forestall.Bytes) { w.memory.Store(location, total) }
 
+// SetHypervisor starts or stops the libvirtd of a host. Its VMs keep running.
+func (w *World) SetHypervisor(location string, runs bool) { w.noHypervisor.Store(location, !runs) }
+
+// checkHypervisor returns an error if ref is a VM that this node cannot manage now.
+func (d nodeDriver) checkHypervisor(ref drivers.Ref) error {
+	if down, _ := d.noHypervisor.Load(d.node); down == true && ref.Spec.Libvirt != nil {
+		return errors.New("cannot connect to libvirtd")
+	}
+	return nil
+}
+
 func (d nodeDriver) FreeMemory(context.Context) (int64, error) {
 	total, known := d.memory.Load(d.node)
 	if !known {

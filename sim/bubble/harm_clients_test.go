@@ -24,6 +24,10 @@ const (
 	httpError        = "HTTP/1.1 500 Internal Server Error\r\n"
 	httpNotForwarded = "HTTP/1.1 503 Service Unavailable\r\n" // from the router
 	plainOK          = "+OK\r\n"
+
+	// The paths of a service.
+	page, staticFile, brokenPage, download = "/", "/logo", "/broken", "/download"
+	downloadSize = 44
 )
 
 // experience is what the clients of one group got. Times count from the start of the clients.
@@ -31,10 +35,22 @@ type experience struct {
 	failed []time.Duration // start of each request on a new connection that was not served
 	cuts   []time.Duration // when a working session, or its open request, was cut
 	kills  int             // active processes that were killed; a VM loses its memory
+	slowest time.Duration // of the served requests
+	shown
 }
 
 func (e experience) String() string {
-	return fmt.Sprintf("%d failed requests %v, sessions cut at %v, %d killed", len(e.failed), e.failed, e.cuts, e.kills)
+	return fmt.Sprintf("%d failed requests %s, sessions cut at %v, %d killed; %d × GroupDown, shown at %s", len(e.failed), spans(e.failed), e.cuts, e.kills, len(e.raised), spans(e.alarmed))
+}
+
+// spans abbreviates consecutive seconds.
+func spans(all []time.Duration) (out []string) {
+	for first, i := 0, 0; i < len(all); i++ {
+		if i+1 == len(all) || all[i+1]-all[i] > 3*time.Second/2 {
+			out, first = append(out, fmt.Sprintf("%.0f-%.0f", all[first].Seconds(), all[i].Seconds())), i+1
+		}
+	}
+	return out
 }
 
 // groupClients runs the clients of one group. Each second, one sends a request on a new
@@ -77,24 +93,39 @@ func (c *groupClients) dial(ctx context.Context) (net.Conn, error) {
 }
 
 func (c *groupClients) sendRequests() {
-	var requests sync.WaitGroup
-	defer requests.Wait()
-	for sleepFor(c.clients, requestEvery) {
-		requests.Go(func() {
-			sent := time.Now()
-			ctx, cancel := context.WithTimeout(c.clients, clientTimeout)
-			defer cancel()
-			if served, _ := c.converse(ctx, false); !served {
-				c.record(&c.got.failed, sent)
-			}
-		})
+	c.repeat(requestEvery, func() {
+		sent := time.Now()
+		if !c.request(page) {
+			c.record(&c.got.failed, sent)
+			return
+		}
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.got.slowest = max(c.got.slowest, time.Since(sent))
+	})
+}
+
+// repeat calls f periodically, without waiting for earlier calls.
+func (c *groupClients) repeat(every time.Duration, f func()) {
+	var calls sync.WaitGroup
+	defer calls.Wait()
+	for sleepFor(c.clients, every) {
+		calls.Go(f)
 	}
+}
+
+// request reports whether a request on a new connection is served in time.
+func (c *groupClients) request(path string) bool {
+	ctx, cancel := context.WithTimeout(c.clients, clientTimeout)
+	defer cancel()
+	served, _ := c.converse(ctx, path, false)
+	return served
 }
 
 func (c *groupClients) keepSession() {
 	for wait := requestEvery / 2; sleepFor(c.clients, wait); wait = requestEvery {
 		// After the two errors, which interrupt no request, it is the client that closes the session.
-		if served, last := c.converse(c.clients, true); served && last != httpError && last != httpNotForwarded {
+		if served, last := c.converse(c.clients, page, true); served && last != httpError && last != httpNotForwarded {
 			c.record(&c.got.cuts, time.Now())
 		}
 	}
@@ -102,7 +133,7 @@ func (c *groupClients) keepSession() {
 
 // converse opens a connection and sends one request, or with repeat as many as succeed. It returns
 // whether any did, and the first line of the last response.
-func (c *groupClients) converse(ctx context.Context, repeat bool) (served bool, last string) {
+func (c *groupClients) converse(ctx context.Context, path string, repeat bool) (served bool, last string) {
 	conn, err := c.dial(ctx)
 	if err != nil {
 		return false, ""
@@ -111,7 +142,7 @@ func (c *groupClients) converse(ctx context.Context, repeat bool) (served bool, 
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	request := "WRITE\r\n\r\n"
 	if c.spec.Kind == forestall.Service {
-		request = "POST / HTTP/1.1\r\nHost: shop\r\nContent-Length: 0\r\n\r\n"
+		request = "POST " + path + " HTTP/1.1\r\nHost: shop\r\nContent-Length: 0\r\n\r\n"
 	}
 	for in := bufio.NewReaderSize(conn, 256); ; {
 		if _, err := io.WriteString(conn, request); err != nil {
@@ -119,6 +150,10 @@ func (c *groupClients) converse(ctx context.Context, repeat bool) (served bool, 
 		}
 		if last, err = readMessage(in); err != nil || last != httpOK && last != plainOK {
 			return served, last
+		}
+		if path == download {
+			_, err := in.Discard(downloadSize)
+			return err == nil, last
 		}
 		if served = true; !repeat || !sleepFor(ctx, requestEvery) {
 			return served, last

@@ -2,12 +2,15 @@ package bubble
 
 import (
 	"context"
-	"slices"
+	"net"
+"slices"
+"strings"
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers/fake"
 	"github.com/forestall/forestall/probes"
+"github.com/forestall/forestall/server"
 )
 
 // partialFault is a fault and the instance that it is aimed at.
@@ -80,6 +83,9 @@ func (r *incidentRun) inject(f partialFault) (end func()) {
 		r.world.Break(f.host, f.at.ID)
 	case instanceHang:
 		r.world.Hang(f.host, f.at.ID)
+		return func() { r.world.Repair(f.host, f.at.ID) }
+	case flappingLink, periodicStall:
+		r.flap(f)
 	case clockStep:
 		host.agent.clock.set(func(c *clock) { c.wall += r.in.step })
 	case agentOutage:
@@ -104,7 +110,11 @@ func (r *incidentRun) inject(f partialFault) (end func()) {
 			}
 		}
 	default:
-		r.alter(func() { r.count(f, 1) })
+		if r.alter(func() { r.count(f, 1) }); f.kind == noHypervisor {
+			r.world.SetHypervisor(f.host, false)
+			r.world.Kill(f.host, f.at.ID)
+			return func() { r.world.SetHypervisor(f.host, true) }
+		}
 		return func() { r.alter(func() { r.count(f, -1) }) }
 	}
 	return func() {}
@@ -150,6 +160,9 @@ func (r *incidentRun) count(f partialFault, by int) {
 			}
 		}
 	default:
+		if f.kind == largePackets && r.in.draw%2 == 0 { // its agent sends a large report
+			host.noContact += by
+		}
 		if delete(r.present, f.kind); by > 0 {
 			r.present[f.kind] = f
 		}
@@ -169,6 +182,10 @@ func (r *incidentRun) impairment(group forestall.GroupID, i fake.Instance) (m fa
 			m.Delay = r.in.delay
 		case f.kind == cpuStall && here, f.kind == longRequest && i.PID == f.at.PID, f.kind == dependencyStall && aimed:
 			m.Stalled = true
+		case f.kind == noNewSessions && i.PID == f.at.PID:
+			m.NoSessions = true
+		case f.kind == largePackets && (here || strings.HasPrefix(i.Source, r.addressOf(f.host)+":")):
+			m.ReplicationCut = true
 		case f.kind == diskStall && here && kind == forestall.Database:
 			m.DiskStalled = true
 		case f.kind == dependencyErrors && aimed:
@@ -182,19 +199,50 @@ func (r *incidentRun) impairment(group forestall.GroupID, i fake.Instance) (m fa
 	return m
 }
 
-// firewalled wraps a node's probe. While the node is a blocked prober, its probes reach no other host.
-func (r *incidentRun) firewalled(node string, probe probes.Probe) probes.Probe {
+// addressOf returns the address of a host with an agent, or else its name.
+func (r *incidentRun) addressOf(host string) string {
+	if a := r.named[host].agent; a != nil {
+		return a.Config.Address
+	}
+	return host
+}
+
+// impaired wraps a node's probe with the faults that the world does not know.
+func (r *incidentRun) impaired(node string, probe probes.Probe) probes.Probe {
 	return func(ctx context.Context, t probes.Target) probes.Result {
 		if !r.started.Load() {
 			return probe(ctx, t)
 		}
+		i, _, m := r.world.Lookup(t.Address)
 		r.network.RLock()
-		blocked := r.present[blockedProber].peer == node
+		blocked, busy := r.present[blockedProber].peer == node && i.Location != node, i.PID != 0 && r.downloading == i.PID
 		r.network.RUnlock()
-		if i, _, _ := r.world.Lookup(t.Address); !blocked || i.Location == node {
+		lossy, failure := r.crosses(packetLoss, node, i.Location), forestall.ProbeNoResponse
+		switch {
+		case blocked, lossy && r.chance(lostHandshakes):
+			failure = forestall.ProbeNoConnection
+		case t.Spec.Type == "tcp" || t.Spec.Type == "icmp":
+			return probe(ctx, t)
+		case m.NoSessions:
+		case busy, r.suffers(i, hangBehindProxy), lossy && r.chance((lostRequests-lostHandshakes)/(1-lostHandshakes)):
+		default:
 			return probe(ctx, t)
 		}
-		<-ctx.Done()
-		return probes.Result{Verdict: probes.Fail, Failure: forestall.ProbeNoConnection, Took: t.Spec.Timeout.D(), Reason: "no response in time"}
+		sleepFor(ctx, 2*time.Second)
+		return probes.Result{Verdict: probes.Fail, Failure: failure, Took: t.Spec.Timeout.D(), Reason: "no response in time"}
+	}
+}
+
+// loseHandshakes applies packet loss to a server's connections to instances.
+func (r *incidentRun) loseHandshakes(parts *server.Parts) {
+	dial := parts.Dial
+	parts.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
+		if r.started.Load() {
+			if i, _, _ := r.world.Lookup(address); r.crosses(packetLoss, "", i.Location) && r.chance(lostHandshakes) {
+				<-ctx.Done()
+				return nil, ctx.Err()
+			}
+		}
+		return dial(ctx, network, address)
 	}
 }

@@ -38,6 +38,7 @@ const (
 // determines it.
 type incident struct {
 	layout
+	seed uint64
 	// before, if set, begins before the fault and is never repaired.
 	before  faultKind
 	fault   faultKind
@@ -57,9 +58,10 @@ func (in incident) String() string {
 	return fmt.Sprintf("%d × %s for %s (at a standby: %t; delay %s; step %s); already present: %q", in.times, in.fault, in.lasts, in.standby, in.delay, in.step, in.before)
 }
 
-func generateIncident(seed uint64) incident {
+// generateBriefIncident returns an incident that ends within about the tolerance.
+func generateBriefIncident(seed uint64) incident {
 	r := rand.New(rand.NewPCG(seed, 59))
-	in := incident{layout: generateSmallLayout(r), times: 1, standby: r.IntN(5) == 0, draw: r.IntN(1 << 16)}
+	in := incident{seed: seed, layout: generateSmallLayout(r), times: 1, standby: r.IntN(5) == 0, draw: r.IntN(1 << 16)}
 	in.phase = time.Duration(r.IntN(3000)) * time.Millisecond
 	in.delay = time.Duration(oneOf(r, 600, 1200, 1600, 2000)) * time.Millisecond
 	in.step = oneOf(r, 2*time.Second, 5*time.Second, 30*time.Second, time.Hour, -5*time.Second, -time.Hour)

@@ -41,10 +41,11 @@ func (j justification) String() string {
 	return [...]string{"no action", "one switchover", "one failover"}[j]
 }
 
-// comparison holds the two runs of an incident.
+// comparison holds the runs of an incident.
 type comparison struct {
 	in            incident
 	auto, observe incidentOutcome
+	operated map[forestall.OperationKind]incidentOutcome
 }
 
 // justifies returns what a fault justifies for a group.
@@ -70,7 +71,7 @@ func (c comparison) justifies(f partialFault, g groupPlan) justification {
 		}
 	case hostPower:
 		fails = here
-	case instanceCrash:
+	case instanceCrash, instanceHang, hangBehindProxy, poolLeak, mostlyErrors, noNewSessions, noHypervisor:
 		fails = aimed && f.at.Active
 	case dependencyErrors: // definite errors are proof, and a stopped standby might not have them
 		fails = aimed
@@ -78,7 +79,9 @@ func (c comparison) justifies(f partialFault, g groupPlan) justification {
 		fails = aimed && long
 	case longRequest:
 		fails = aimed && f.at.Active && long
-	case hostIsolation, outboundLoss, inboundLoss, cpuStall:
+	case largePackets:
+		fails = here && spec.Kind != forestall.VM && spec.Kind != forestall.Network
+	case hostIsolation, outboundLoss, inboundLoss, cpuStall, packetLoss, flappingLink, periodicStall:
 		fails = here && long
 	case diskStall:
 		fails = here && long && spec.Kind == forestall.Database
@@ -122,6 +125,7 @@ func (c comparison) mayPowerOff(host string) bool {
 		return true
 	}
 	silent := f.kind == networkStall || f.host == host && slices.Contains([]faultKind{hostIsolation, outboundLoss, inboundLoss, cpuStall}, f.kind)
+	silent = silent || f.host == host && slices.Contains([]faultKind{largePackets, packetLoss, flappingLink, periodicStall, noHypervisor}, f.kind)
 	return silent && slices.ContainsFunc(c.in.groups, func(g groupPlan) bool {
 		return g.WriterPolicy != forestall.Multi && slices.Contains(c.auto.active[g.ID], host) && c.in.lasts > tolerated(tolerancesOf(g.GroupSpec).powerOffAfter)
 	})
@@ -150,7 +154,7 @@ func (c comparison) explained(g groupPlan, at time.Duration) bool {
 		return true // until a repair, which the availability check bounds
 	}
 	switch c.in.fault {
-	case slowCPU, slowDisk, slowNetwork, overload, clockStep, brokenProbes, blockedProber:
+	case slowCPU, slowDisk, slowNetwork, overload, clockStep, brokenProbes, blockedProber, badClient:
 		return false
 	}
 	return slices.ContainsFunc(slices.Concat(c.auto.faults, c.observe.faults), func(began time.Duration) bool { return at >= began-clientTimeout && at <= began+lasts })
@@ -175,9 +179,9 @@ func (c comparison) violations() (all []string) {
 		}
 	}
 	for _, g := range c.in.groups {
-		all = append(all, c.violationsOf(g)...)
+		all = slices.Concat(all, c.violationsOf(g), c.lies(g, c.auto, forestall.Auto), c.lies(g, c.observe, forestall.Observe))
 	}
-	return all
+	return append(all, c.idleness()...)
 }
 
 func (c comparison) violationsOf(g groupPlan) (all []string) {

@@ -4,7 +4,8 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"os"
+	"math/rand/v2"
+"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -52,10 +53,15 @@ type incidentRun struct {
 	started atomic.Bool                                // simulatedFleet is set
 	clients context.Context                            // ends with the run
 	began   time.Time
+	action forestall.OperationKind // of an operator, or empty
+	running sync.WaitGroup // the clients and the operator
 
 	// The fleet's network mutex guards these.
 	present     map[faultKind]partialFault
 	requestedAt map[string]time.Time // by address
+	admitted map[int][]time.Time // by PID; see shed
+	downloading int // PID of the instance whose worker sends a download
+	random *rand.Rand
 }
 
 // startIncident starts the fleet under auto, because observe would start no instance, and then
@@ -65,7 +71,8 @@ func startIncident(t *testing.T, in incident, autonomy forestall.Autonomy) *inci
 	for _, g := range in.groups {
 		r.specs[g.ID] = new(g.WithDefaults())
 	}
-	in.agentParts = r.useRealRouter
+	r.admitted, r.random = map[int][]time.Time{}, rand.New(rand.NewPCG(in.seed, 82))
+	in.agentParts, in.serverParts = r.useRealRouter, r.loseHandshakes
 	r.simulatedFleet = startFleet(t, in.layout)
 	r.started.Store(true)
 	r.world.Impair(r.impairment)
@@ -120,20 +127,23 @@ func (r *incidentRun) play(limit time.Duration) incidentOutcome {
 	r.clients, stop = context.WithCancel(r.t.Context())
 	defer stop()
 	r.began = time.Now()
-	var running sync.WaitGroup
 	var clients []*groupClients
 	for _, spec := range r.specs {
 		c := &groupClients{incidentRun: r, spec: spec}
 		clients = append(clients, c)
-		running.Go(c.sendRequests)
-		running.Go(c.keepSession)
+		r.running.Go(c.sendRequests)
+		r.running.Go(c.keepSession)
+		r.running.Go(c.watchStatus)
+		if spec.ID == r.groups[0].ID {
+			r.running.Go(c.sendOthers)
+		}
 	}
 	drainable := r.drainable()
 	r.injectAll()
 	r.awaitCalm(clients, drainable, r.began.Add(cmp.Or(limit, time.Since(r.began)+longestAftermath)))
 	r.length = time.Since(r.began)
 	stop()
-	running.Wait()
+	r.running.Wait()
 	r.got, r.leftOff = map[forestall.GroupID]experience{}, r.fencedHosts()
 	for _, c := range clients {
 		w := r.world.Workload(c.spec.ID)
@@ -145,7 +155,7 @@ func (r *incidentRun) play(limit time.Duration) incidentOutcome {
 }
 
 func (r *incidentRun) injectAll() {
-	r.pass(2 * time.Second)
+	r.pass(4 * time.Second)
 	if r.before.kind != "" {
 		r.inject(r.before)
 		r.pass(settleTime)
@@ -160,6 +170,9 @@ func (r *incidentRun) injectAll() {
 		}
 		begins := time.Now()
 		r.faults = append(r.faults, begins.Sub(r.began))
+		if n == 0 && r.action != "" {
+ r.running.Go(r.operate)
+}
 		end := r.inject(r.fault)
 		r.pass(r.in.lasts - time.Since(begins))
 		end()

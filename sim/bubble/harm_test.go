@@ -16,11 +16,11 @@ var (
 	harmScenarios = flag.Uint64("harm.scenarios", 12, "number of scenarios that TestNoWorseThanDoingNothing runs")
 )
 
-// TestNoWorseThanDoingNothing plays generated incidents under auto and under observe, and compares
-// what clients get. docs/dev/testing.md lists the properties.
+// TestNoWorseThanDoingNothing plays generated incidents under auto, under observe and with each action of an
+// operator. It compares what clients get, and what the status shows. docs/dev/testing.md lists the properties.
 func TestNoWorseThanDoingNothing(t *testing.T) {
 	for seed := *harmSeed; seed < *harmSeed+*harmScenarios; seed++ {
-		t.Run(fmt.Sprint("seed-", seed), func(t *testing.T) { checkIncident(t, seed) })
+		t.Run(fmt.Sprint("seed-", seed), func(t *testing.T) { checkIncident(t, generateIncident(seed)) })
 	}
 }
 
@@ -37,7 +37,7 @@ func TestIncidentRegressions(t *testing.T) {
 		"guests' switch outlasts the tolerance":        1897,
 		"slow router and a writer without servers":     313,
 	} {
-		t.Run(name, func(t *testing.T) { checkIncident(t, seed) })
+		t.Run(name, func(t *testing.T) { checkIncident(t, generateBriefIncident(seed)) })
 	}
 }
 
@@ -45,8 +45,8 @@ func TestIncidentRegressions(t *testing.T) {
 // order of goroutines, on which it can depend.
 const placementAttempts = 20
 
-func checkIncident(t *testing.T, seed uint64) {
-	c := comparison{in: generateIncident(seed)}
+func checkIncident(t *testing.T, in incident) {
+	c := comparison{in: in, operated: map[forestall.OperationKind]incidentOutcome{}}
 	for attempt := 0; c.observe.got == nil; attempt++ {
 		if attempt == placementAttempts {
 			t.Fatalf("no second run had the placement %s", c.auto.placement)
@@ -60,8 +60,20 @@ func checkIncident(t *testing.T, seed uint64) {
 			}
 		})
 	}
+	if g := in.groups[0]; c.auto.lost(g) > allowance(tolerancesOf(g.GroupSpec).tolerance) { // otherwise no action can be that much better
+		for _, action := range actionsFor(g) {
+			for attempt := 0; c.operated[action].got == nil && attempt < 2*placementAttempts; attempt++ {
+				synctest.Test(t, func(t *testing.T) {
+					if r := startIncident(t, in, forestall.Observe); r.placement == c.auto.placement {
+						r.action = action
+						c.operated[action] = r.play(c.auto.length)
+					}
+				})
+			}
+		}
+	}
 	if violations := c.violations(); len(violations) > 0 {
-		t.Errorf("\nviolation: %s\n%sto repeat: go test ./sim/bubble -run NoWorse -harm.scenarios 1 -harm.seed %d -fleet.log", strings.Join(violations, "\nviolation: "), c, seed)
+		t.Errorf("\nviolation: %s\n%sto repeat: go test ./sim/bubble -run %s -harm.scenarios 1 -harm.seed %d -fleet.log", strings.Join(violations, "\nviolation: "), c, t.Name(), in.seed)
 	} else if *fleetLog {
 		t.Log(c)
 	}

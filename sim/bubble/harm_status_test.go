@@ -1,0 +1,69 @@
+package bubble
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
+)
+
+// shown is what the product has told an operator about one group. Times count from the start of the clients.
+type shown struct {
+	alarmed []time.Duration // seconds with a critical alert, and a state other than Active
+	raised  []time.Time     // the start of each GroupDown
+}
+
+// watchStatus samples the status once a second.
+func (c *groupClients) watchStatus() {
+	for sleepFor(c.clients, time.Second) {
+		critical := false
+		for _, a := range c.State().Alerts() {
+			if a.Group != c.spec.ID || a.Severity != "critical" || !a.Ended.IsZero() || a.Since.Before(c.began) {
+				continue
+			}
+			if critical = true; a.Name == "GroupDown" && !slices.Contains(c.got.raised, a.Since) {
+				c.got.raised = append(c.got.raised, a.Since)
+			}
+		}
+		if !critical || !c.failedWithin(2*clientTimeout) && len(c.got.alarmed) > 0 {
+			continue
+		}
+		if g, err := c.API.GetGroup(c.clients, &forestallpb.GetGroupRequest{Id: string(c.spec.ID)}); err == nil && g.GetGroup().GetState() != string(forestall.Active) {
+			c.got.alarmed = append(c.got.alarmed, time.Since(c.began))
+		}
+	}
+}
+
+func countBetween(all []time.Duration, from, to time.Duration) (n int) {
+	for _, at := range all {
+		if at >= from && at < to {
+			n++
+		}
+	}
+	return n
+}
+
+// lies returns where the status of a group disagrees with what its clients got.
+func (c comparison) lies(g groupPlan, o incidentOutcome, under forestall.Autonomy) (all []string) {
+	got, tolerance := o.got[g.ID], tolerancesOf(g.GroupSpec).tolerance
+	add := func(property string) { all = append(all, fmt.Sprintf("%s: %s under %s", property, g.ID, under)) }
+	// A request is lost once its client has given up, and the leader can report only what reaches it.
+	mostLost := func(from time.Duration) bool {
+		return 3*time.Duration(countBetween(got.failed, from, from+tolerance))*requestEvery > 2*tolerance
+	}
+	uninformed := slices.Contains([]faultKind{networkStall, fleetContact, serverDiskStall}, c.in.fault)
+	if i := slices.IndexFunc(got.failed, func(at time.Duration) bool { return mostLost(at) && mostLost(at+tolerance) }); i >= 0 && !uninformed {
+		if due := got.failed[i] + 2*tolerance + clientTimeout; due < o.length && countBetween(got.alarmed, 0, due) == 0 {
+			add("outage not reported")
+		}
+	}
+	if len(got.raised) > 1 {
+		add("repeated alert")
+	}
+	if len(got.raised) > 0 && len(got.failed) == 0 && got.slowest < 2*time.Second+incidentTick && len(got.cuts) == 0 {
+		add("false alert")
+	}
+	return all
+}
