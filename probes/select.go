@@ -10,7 +10,7 @@ import (
 // true if r is on that node. A resource that cannot pass a probe in its current
 // role and phase gets none.
 func Select(spec forestall.GroupSpec, r forestall.Resource, own bool) []forestall.ProbeSpec {
-	if r.Address == "" || !probed(r) || spec.Stopped() || r.Phase == forestall.Quarantine && (r.Stopped || spec.IsWorker()) {
+	if r.Address == "" || !probed(r) || spec.Stopped() && (r.Stopped || !r.IsActive()) || r.Phase == forestall.Quarantine && (r.Stopped || spec.IsWorker()) {
 		return nil
 	}
 	return slices.DeleteFunc(slices.Clone(spec.EffectiveProbes()), func(p forestall.ProbeSpec) bool {

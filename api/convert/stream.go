@@ -97,6 +97,7 @@ func Observed(o forestall.Observed) *forestallpb.Observed {
 	return &forestallpb.Observed{
 		Resource: string(o.Resource), Running: o.Running, Pids: int32(o.PIDs), Address: o.Address, Epoch: o.Epoch,
 		Backup: BackupState(o.Backup), Checksums: checksumState(o.Checksums), Granted: standbyPositions(o.Granted), Progress: o.Progress, Fault: string(o.Fault), FaultWhy: o.FaultWhy,
+Starting: o.Starting,
 		Ready: o.Ready, ReadyWhy: o.ReadyWhy, Version: o.Version, Data: data(o.Data), Glass: glass(o.Glass), Config: ConfigState(o.Config), Commits: o.Commits, Cpu: o.CPU, Cpus: o.CPUs, Vm: vmInfo(o.VM), Paused: string(o.Paused), Unreplayed: o.Unreplayed, DataSize: o.DataSize, DataEmpty: o.DataEmpty, At: Time(o.At),
 	}
 }
@@ -107,6 +108,7 @@ func FromObserved(o *forestallpb.Observed) forestall.Observed {
 		Resource: forestall.ResourceID(o.GetResource()), Running: o.GetRunning(), PIDs: int(o.GetPids()), Address: o.GetAddress(),
 		Checksums: fromChecksumState(o.GetChecksums()),
 		Backup:    fromBackupState(o.GetBackup()), Granted: fromStandbyPositions(o.GetGranted()), Progress: o.GetProgress(), Fault: forestall.Fault(o.GetFault()), FaultWhy: o.GetFaultWhy(),
+Starting: o.GetStarting(),
 		Epoch: o.GetEpoch(), Ready: o.GetReady(), ReadyWhy: o.GetReadyWhy(), Version: o.GetVersion(), Data: fromData(o.GetData()), Glass: fromGlass(o.GetGlass()), Config: fromConfigState(o.GetConfig()), Commits: o.GetCommits(), CPU: o.GetCpu(), CPUs: o.GetCpus(), VM: fromVMInfo(o.GetVm()), Paused: forestall.PauseCause(o.GetPaused()), Unreplayed: o.GetUnreplayed(), DataSize: o.GetDataSize(), DataEmpty: o.GetDataEmpty(), At: FromTime(o.GetAt()),
 	}
 }
@@ -207,7 +209,7 @@ func RouterStatus(s forestall.RouterStatus) *forestallpb.RouterStatus {
 				Resource: string(e.Resource), Open: int32(e.Open), Held: int32(e.Held), Cut: int32(e.Cut), Total: e.Total, Failed: e.Failed, Bytes: e.Bytes,
 				Errors: e.Errors, Served: e.Served, Latency: latency(e.Latency), LongestWait: Duration(e.LongestWait), Lost: e.Lost, Why: e.Why, Copies: copies(e.Copies),
 				Unanswered: e.Unanswered, Abandoned: e.Abandoned, Rejected: e.Rejected, Durations: latency(e.Durations),
-				Advancing: int32(e.Advancing), Stalled: int32(e.Stalled),
+				Advancing: int32(e.Advancing), Stalled: int32(e.Stalled), Unfamiliar: e.Unfamiliar,
 			}
 		}),
 	}
@@ -223,7 +225,7 @@ func FromRouterStatus(s *forestallpb.RouterStatus) forestall.RouterStatus {
 				Resource: forestall.ResourceID(e.GetResource()), Open: int(e.GetOpen()), Held: int(e.GetHeld()), Cut: int(e.GetCut()), Total: e.GetTotal(), Failed: e.GetFailed(), Bytes: e.GetBytes(),
 				Errors: e.GetErrors(), Served: e.GetServed(), Latency: fromLatency(e.GetLatency()), LongestWait: forestall.Duration(e.GetLongestWait().AsDuration()), Lost: e.GetLost(), Why: e.GetWhy(), Copies: fromCopies(e.GetCopies()),
 				Unanswered: e.GetUnanswered(), Abandoned: e.GetAbandoned(), Rejected: e.GetRejected(), Durations: fromLatency(e.GetDurations()),
-				Advancing: int(e.GetAdvancing()), Stalled: int(e.GetStalled()),
+				Advancing: int(e.GetAdvancing()), Stalled: int(e.GetStalled()), Unfamiliar: e.GetUnfamiliar(),
 			}
 		}),
 	}

@@ -25,7 +25,8 @@ type Policy struct {
 	// after a failure. Default: on.
 	Prediction string `json:"prediction,omitempty"`
 	// Autonomy is how much Forestall does without an operator: observe, recommend, approve
-	// or auto. Default: recommend.
+	// or auto. Except under observe, a crashed process that Forestall started is restarted in place, unless
+	// autonomy_for.restart is set or the group predates cluster feature version 8. Default: recommend.
 	Autonomy Autonomy `json:"autonomy,omitempty"`
 	// AutonomyFor overrides the autonomy per operation kind, such as restart,
 	// pre-provision, switchover, failover, remedy or drill. Setting failover to auto also accepts

@@ -6,6 +6,16 @@ import "slices"
 // the defaults of release 0.3.0, also when a spec is applied to it.
 func (g Group) KeepsEarlyDefaults() bool { return !g.Timing.LongDefaults }
 
+// RestartsCrashes reports whether a crashed instance of g is restarted in place whatever policy.autonomy is. That is the
+// default for the processes that Forestall has started, unless the group is only observed.
+func (g Group) RestartsCrashes() bool {
+	if p := &g.Spec.Policy; !g.Timing.DefaultRestart || p.Autonomy == Observe || p.AutonomyFor[Restart] != "" {
+		return false
+	}
+	can := g.Spec.Capabilities()
+	return !can.FixedMembers && can.Migration == nil && can.Adopt == nil
+}
+
 // WithKeptDefaults returns spec with the former defaults that g keeps filled in. They are not stored, so
 // they apply at every feature version, and agents of any release receive them as ordinary settings.
 func (g Group) WithKeptDefaults(spec GroupSpec) GroupSpec {

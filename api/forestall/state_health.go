@@ -8,6 +8,7 @@ type ProbeFailure string
 const (
 	ProbeNoConnection  ProbeFailure = "no_connection"  // silence: no connection was established in time
 	ProbeNoResponse    ProbeFailure = "no_response"    // silence: it connected, and then timed out
+	ProbeNoSession ProbeFailure = "no_session" // a database ignores new sessions, or cannot start one, although it has free slots
 	ProbeBusy          ProbeFailure = "busy"           // the resource responded, but is overloaded or too slow
 	ProbeRefused       ProbeFailure = "refused"        // the port is closed
 	ProbeWrongResponse ProbeFailure = "wrong_response" // the resource returned a definite error
@@ -15,6 +16,9 @@ const (
 	// reported with Value 0, as the signal "probe.NAME" + InconclusiveSuffix.
 	ProbeInconclusive ProbeFailure = "inconclusive"
 )
+
+// TimedOut reports whether the probe connected, but was not served.
+func (f ProbeFailure) TimedOut() bool { return f == ProbeNoResponse || f == ProbeNoSession }
 
 // InconclusiveSuffix ends the signal of an inconclusive probe. Earlier servers would count any
 // other signal than a forecast as a passing probe.

@@ -80,7 +80,9 @@ type EndpointStatus struct {
 	Latency LatencyCounts `json:"latency,omitzero"`
 	// Durations counts the requests that have ended by the total time that they waited for the endpoint.
 	Durations LatencyCounts `json:"durations,omitzero"`
-	// Advancing counts those of Open that have just received data, and Stalled those whose data is overdue.
+	// Unfamiliar counts those of Errors, Failed and Stalled whose kind of request the router has never seen served.
+	Unfamiliar uint64 `json:"unfamiliar,omitempty"`
+	// Advancing counts those of Open whose response is in transfer, and Stalled those whose data is overdue.
 	Advancing int `json:"advancing,omitempty"`
 	Stalled   int `json:"stalled,omitempty"`
 	// LongestWait is the age of the oldest open request whose response has not begun.

@@ -22,6 +22,8 @@ type Timing struct {
 	LongDefaults bool `json:"long_defaults,omitempty"`
 	// DefaultGrace is true if that default is in use.
 	DefaultGrace bool `json:"default_grace,omitempty"`
+	// DefaultRestart is true if the group was created at feature version 8 or later; see Group.RestartsCrashes.
+	DefaultRestart bool `json:"default_restart,omitempty"`
 	// Lease is the length of the writer's lease, unless the cluster's lease_ttl is longer.
 	Lease Duration `json:"lease,omitempty"`
 	// Outstanding is set while a longer lease may still be running. It bounds how long that lease

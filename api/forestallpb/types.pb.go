@@ -4992,14 +4992,15 @@ func (x *Group) GetDataWarning() string {
 
 // Timing is the stored state that follows from a group's tolerance.
 type Timing struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	LongDefaults  bool                   `protobuf:"varint,1,opt,name=long_defaults,json=longDefaults,proto3" json:"long_defaults,omitempty"` // the group was created at cluster feature version 7 or later
-	DefaultGrace  bool                   `protobuf:"varint,2,opt,name=default_grace,json=defaultGrace,proto3" json:"default_grace,omitempty"` // it uses the default tolerance of such a group
-	Lease         *durationpb.Duration   `protobuf:"bytes,3,opt,name=lease,proto3" json:"lease,omitempty"`                                    // applies unless the cluster's lease_ttl is longer
-	Outstanding   *durationpb.Duration   `protobuf:"bytes,4,opt,name=outstanding,proto3" json:"outstanding,omitempty"`                        // what a failover waits for while a longer lease may still be running
-	Since         uint64                 `protobuf:"varint,5,opt,name=since,proto3" json:"since,omitempty"`                                   // index at which outstanding was set
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	LongDefaults   bool                   `protobuf:"varint,1,opt,name=long_defaults,json=longDefaults,proto3" json:"long_defaults,omitempty"`       // the group was created at cluster feature version 7 or later
+	DefaultGrace   bool                   `protobuf:"varint,2,opt,name=default_grace,json=defaultGrace,proto3" json:"default_grace,omitempty"`       // it uses the default tolerance of such a group
+	Lease          *durationpb.Duration   `protobuf:"bytes,3,opt,name=lease,proto3" json:"lease,omitempty"`                                          // applies unless the cluster's lease_ttl is longer
+	Outstanding    *durationpb.Duration   `protobuf:"bytes,4,opt,name=outstanding,proto3" json:"outstanding,omitempty"`                              // what a failover waits for while a longer lease may still be running
+	Since          uint64                 `protobuf:"varint,5,opt,name=since,proto3" json:"since,omitempty"`                                         // index at which outstanding was set
+	DefaultRestart bool                   `protobuf:"varint,6,opt,name=default_restart,json=defaultRestart,proto3" json:"default_restart,omitempty"` // the group was created at cluster feature version 8 or later
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Timing) Reset() {
@@ -5065,6 +5066,13 @@ func (x *Timing) GetSince() uint64 {
 		return x.Since
 	}
 	return 0
+}
+
+func (x *Timing) GetDefaultRestart() bool {
+	if x != nil {
+		return x.DefaultRestart
+	}
+	return false
 }
 
 // ReadEndpoint combines the routers' reports on one resource behind a read-only address.
@@ -6826,6 +6834,7 @@ type Observed struct {
 	Progress      bool                   `protobuf:"varint,13,opt,name=progress,proto3" json:"progress,omitempty"`                     // the resource has completed work since the previous status check
 	Fault         string                 `protobuf:"bytes,14,opt,name=fault,proto3" json:"fault,omitempty"`                            // why it rejects writes although it runs: no_space or storage
 	FaultWhy      string                 `protobuf:"bytes,15,opt,name=fault_why,json=faultWhy,proto3" json:"fault_why,omitempty"`
+	Starting      bool                   `protobuf:"varint,16,opt,name=starting,proto3" json:"starting,omitempty"`   // a service that was restarted outside Forestall has not become ready yet
 	Backup        *BackupState           `protobuf:"bytes,620,opt,name=backup,proto3" json:"backup,omitempty"`       // set for a primary that archives its log
 	Checksums     *ChecksumState         `protobuf:"bytes,770,opt,name=checksums,proto3" json:"checksums,omitempty"` // absent if there is nothing to report, or the server did not respond
 	unknownFields protoimpl.UnknownFields
@@ -7028,6 +7037,13 @@ func (x *Observed) GetFaultWhy() string {
 		return x.FaultWhy
 	}
 	return ""
+}
+
+func (x *Observed) GetStarting() bool {
+	if x != nil {
+		return x.Starting
+	}
+	return false
 }
 
 func (x *Observed) GetBackup() *BackupState {
@@ -9976,8 +9992,9 @@ type EndpointStatus struct {
 	Abandoned     uint64                 `protobuf:"varint,75,opt,name=abandoned,proto3" json:"abandoned,omitempty"`                       // other requests that a client gave up
 	Rejected      uint64                 `protobuf:"varint,76,opt,name=rejected,proto3" json:"rejected,omitempty"`                         // those of served with a 4xx status or its gRPC equivalent
 	Durations     []uint64               `protobuf:"varint,77,rep,packed,name=durations,proto3" json:"durations,omitempty"`                // ended requests by the total time that they waited for the endpoint, as in latency
-	Advancing     int32                  `protobuf:"varint,78,opt,name=advancing,proto3" json:"advancing,omitempty"`                       // those of open that have just received data
+	Advancing     int32                  `protobuf:"varint,78,opt,name=advancing,proto3" json:"advancing,omitempty"`                       // those of open whose response is in transfer
 	Stalled       int32                  `protobuf:"varint,79,opt,name=stalled,proto3" json:"stalled,omitempty"`                           // those of open whose data is overdue
+	Unfamiliar    uint64                 `protobuf:"varint,80,opt,name=unfamiliar,proto3" json:"unfamiliar,omitempty"`                     // those of errors, failed and stalled whose kind of request the router has never seen served
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10148,6 +10165,13 @@ func (x *EndpointStatus) GetAdvancing() int32 {
 func (x *EndpointStatus) GetStalled() int32 {
 	if x != nil {
 		return x.Stalled
+	}
+	return 0
+}
+
+func (x *EndpointStatus) GetUnfamiliar() uint64 {
+	if x != nil {
+		return x.Unfamiliar
 	}
 	return 0
 }
@@ -13182,13 +13206,14 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x05fault\x18\xa9\x03 \x01(\tR\x05fault\x127\n" +
 	"\n" +
 	"kept_files\x18\xaa\x06 \x03(\v2\x17.forestall.v1.KeptFilesR\tkeptFiles\x12\"\n" +
-	"\fdata_warning\x18\xab\x06 \x01(\tR\vdataWarning\"\xd6\x01\n" +
+	"\fdata_warning\x18\xab\x06 \x01(\tR\vdataWarning\"\xff\x01\n" +
 	"\x06Timing\x12#\n" +
 	"\rlong_defaults\x18\x01 \x01(\bR\flongDefaults\x12#\n" +
 	"\rdefault_grace\x18\x02 \x01(\bR\fdefaultGrace\x12/\n" +
 	"\x05lease\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x05lease\x12;\n" +
 	"\voutstanding\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\voutstanding\x12\x14\n" +
-	"\x05since\x18\x05 \x01(\x04R\x05since\"\x94\x01\n" +
+	"\x05since\x18\x05 \x01(\x04R\x05since\x12'\n" +
+	"\x0fdefault_restart\x18\x06 \x01(\bR\x0edefaultRestart\"\x94\x01\n" +
 	"\fReadEndpoint\x12\x1a\n" +
 	"\bresource\x18\x01 \x01(\tR\bresource\x12\x1b\n" +
 	"\tserved_by\x18\x02 \x03(\tR\bservedBy\x12\x1f\n" +
@@ -13352,7 +13377,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x06signal\x18\x01 \x01(\tR\x06signal\x12\x18\n" +
 	"\apercent\x18\x02 \x01(\x01R\apercent\x12\x14\n" +
 	"\x05cause\x18\x03 \x01(\tR\x05cause\x12\x16\n" +
-	"\x06reason\x18\x04 \x01(\tR\x06reason\"\xe7\x06\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\"\x83\a\n" +
 	"\bObserved\x12\x1a\n" +
 	"\bresource\x18\x01 \x01(\tR\bresource\x12\x18\n" +
 	"\arunning\x18\x02 \x01(\tR\arunning\x12\x12\n" +
@@ -13381,7 +13406,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"data_empty\x18\x9a\x03 \x01(\bR\tdataEmpty\x12\x1a\n" +
 	"\bprogress\x18\r \x01(\bR\bprogress\x12\x14\n" +
 	"\x05fault\x18\x0e \x01(\tR\x05fault\x12\x1b\n" +
-	"\tfault_why\x18\x0f \x01(\tR\bfaultWhy\x122\n" +
+	"\tfault_why\x18\x0f \x01(\tR\bfaultWhy\x12\x1a\n" +
+	"\bstarting\x18\x10 \x01(\bR\bstarting\x122\n" +
 	"\x06backup\x18\xec\x04 \x01(\v2\x19.forestall.v1.BackupStateR\x06backup\x12:\n" +
 	"\tchecksums\x18\x82\x06 \x01(\v2\x1b.forestall.v1.ChecksumStateR\tchecksums\"^\n" +
 	"\rChecksumState\x12\x16\n" +
@@ -13669,7 +13695,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"RouteFault\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x14\n" +
-	"\x05error\x18\x03 \x01(\tR\x05error\"\xb6\x04\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error\"\xd6\x04\n" +
 	"\x0eEndpointStatus\x12\x1a\n" +
 	"\bresource\x18\x01 \x01(\tR\bresource\x12\x12\n" +
 	"\x04open\x18\x02 \x01(\x05R\x04open\x12\x14\n" +
@@ -13692,7 +13718,10 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\brejected\x18L \x01(\x04R\brejected\x12\x1c\n" +
 	"\tdurations\x18M \x03(\x04R\tdurations\x12\x1c\n" +
 	"\tadvancing\x18N \x01(\x05R\tadvancing\x12\x18\n" +
-	"\astalled\x18O \x01(\x05R\astalled\"z\n" +
+	"\astalled\x18O \x01(\x05R\astalled\x12\x1e\n" +
+	"\n" +
+	"unfamiliar\x18P \x01(\x04R\n" +
+	"unfamiliar\"z\n" +
 	"\x06Copies\x12\x14\n" +
 	"\x05total\x18\x01 \x01(\x04R\x05total\x12\x16\n" +
 	"\x06failed\x18\x02 \x01(\x04R\x06failed\x12\x18\n" +

@@ -168,7 +168,7 @@ const namedGroups = 5
 func groupStates(s State) []*forestallpb.GroupsInState {
 	in := map[forestall.State]*forestallpb.GroupsInState{}
 	for g := range s.Groups() {
-		state := groupState(s.ResourcesOf(g.Spec.ID))
+		state, _ := statusOf(s, g, s.ResourcesOf(g.Spec.ID))
 		if in[state] == nil {
 			in[state] = &forestallpb.GroupsInState{State: string(state)}
 		}
@@ -209,8 +209,8 @@ func (v statusView) group(g forestall.Group) (*forestallpb.Group, error) {
 	live, resources := v.live, v.state.ResourcesOf(g.Spec.ID)
 	out.Resources, out.ConfigStatus = v.members(g)
 	out.Protection = convert.Protection(v.protection(g))
-	a := availabilityOf(g, resources)
-	out.State, out.Instances, out.Serving, out.Fault = string(groupState(resources)), a.instances, a.serving, a.fault
+	state, a := statusOf(v.state, g, resources)
+	out.State, out.Instances, out.Serving, out.Fault = string(state), a.instances, a.serving, a.fault
 	out.Tolerance, out.Lease = convert.Duration(forestall.Duration(g.Spec.Tolerance())), convert.Duration(forestall.Duration(v.lease(g)))
 	for _, r := range resources {
 		if score, ok := live.Score(r.ID); ok {

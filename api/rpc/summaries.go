@@ -34,7 +34,8 @@ func (g *rankedGroup) risk() int {
 
 func rank(s State, live Live, g forestall.Group) *rankedGroup {
 	resources := s.ResourcesOf(g.Spec.ID)
-	out := &rankedGroup{id: g.Spec.ID, group: &g, state: groupState(resources), availability: availabilityOf(g, resources)}
+	out := &rankedGroup{id: g.Spec.ID, group: &g}
+	out.state, out.availability = statusOf(s, g, resources)
 	for _, r := range resources {
 		if !r.IsActive() {
 			continue

@@ -42,6 +42,30 @@ func (a availability) count(out *forestallpb.ListGroupSummariesResponse) {
 	}
 }
 
+// statusOf returns the state and the availability of g. While an alert reports that its clients are not served, it
+// is not shown as healthy, even if no instance is to blame.
+func statusOf(s State, g forestall.Group, resources []forestall.Resource) (forestall.State, availability) {
+	state, a := groupState(resources), availabilityOf(g, resources)
+	alerts, known := s.(interface {
+		Alert(key string) (forestall.Alert, bool)
+	})
+	if !known || a.serving == 0 {
+		return state, a
+	}
+	for _, name := range []string{"WritesWait", "GroupDown"} {
+		alert, raised := alerts.Alert(forestall.Alert{Name: name, Group: g.Spec.ID}.Key())
+		if !raised || !alert.Ended.IsZero() {
+			continue
+		}
+		if a.fault = alert.Summary + alert.Since.UTC().Format(asOf); state == forestall.Active {
+			state = forestall.Degraded
+		}
+	}
+	return state, a
+}
+
+const asOf = " (as of Jan 2 15:04 UTC)"
+
 func availabilityOf(g forestall.Group, resources []forestall.Resource) availability {
 	var a availability
 	var failed, degraded, inactive string
@@ -81,5 +105,5 @@ func recordedAt(r forestall.Resource) string {
 	if r.HealthSince.IsZero() {
 		return ""
 	}
-	return r.HealthSince.UTC().Format(" (as of Jan 2 15:04 UTC)")
+	return r.HealthSince.UTC().Format(asOf)
 }

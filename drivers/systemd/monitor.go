@@ -90,6 +90,7 @@ func (d *Driver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Observ
 		o.ReadyWhy = err.Error()
 	}
 	o.Ready = o.ReadyWhy == ""
+	o.Starting = d.starting(ref.Resource, u, o.Ready)
 	if ref.Spec.WriterPolicy == forestall.Single {
 		o.Data = &forestall.DataState{}
 		if u.active() {
@@ -164,4 +165,17 @@ func (d *Driver) settle(ctx context.Context, name string) {
 			return
 		}
 	}
+}
+
+// starting reports whether a unit has been restarted on request, and has not been ready since. A unit of
+// Type=simple is active during that time. A restart after a crash gets no time.
+func (d *Driver) starting(id forestall.ResourceID, u unit, ready bool) bool {
+	run := property[uint64](u, "InactiveExitTimestampMonotonic")
+	if ready {
+		d.readyRuns.Store(id, run)
+		return false
+	}
+	last, known := d.readyRuns.Load(id)
+	crashed := property[uint32](u, "NRestarts") > 0 || u.text("Result") != "success"
+	return !crashed && (!u.idle() || u.active() && known && last != run)
 }

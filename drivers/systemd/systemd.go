@@ -49,6 +49,7 @@ type Driver struct {
 	watch   owned.Watch
 	servers contain.Tracker
 	latest  sync.Map // the last unit read, by resource ID
+	readyRuns sync.Map // the start time of the unit when it was last ready, likewise
 }
 
 // New returns a driver that uses the given probe implementations, by type. It connects
@@ -385,6 +386,7 @@ func (d *Driver) Release(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 	if place := owned.PlaceOf(ref.Dir); err == nil && there {
 		d.ready.Forget(ref)
 		d.latest.Delete(ref.Resource)
+		d.readyRuns.Delete(ref.Resource)
 		d.servers.Forget(ref)
 		err = stateFile.Remove(place, place.Log())
 	}

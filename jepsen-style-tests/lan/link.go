@@ -23,6 +23,7 @@ type Link struct {
 	Reorder   float64 // the frame skips the delay
 	Corrupt   float64 // one bit is flipped
 	Rate      int     // bytes per second; 0: no limit
+	MTU int // larger packets are dropped; 0: no limit
 }
 
 // backlog is the queue length of a rate-limited link, in time. Further frames are dropped, as
@@ -55,7 +56,7 @@ func (l *lane) set(link Link) {
 func (l *lane) pass(now time.Time, frame []byte) []arrival {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.link.Cut || l.random.Float64() < l.link.Loss {
+	if l.link.Cut || l.link.MTU > 0 && len(frame)-header > l.link.MTU || l.random.Float64() < l.link.Loss {
 		return nil
 	}
 	at := now

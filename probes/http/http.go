@@ -145,6 +145,10 @@ func request(ctx context.Context, address, host string, c forestall.HTTPCheck, s
 		switch a.status {
 		case http.StatusRequestTimeout, http.StatusTooManyRequests, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
 			err = probes.Busy(err)
+		case http.StatusBadRequest, http.StatusMisdirectedRequest:
+			if host == "" {
+				err = fmt.Errorf("%w; if the service checks the Host header, set options.host in its probe", err)
+			}
 		}
 		return a, "", err
 	case c.Body != "" && !bytes.Contains(a.body, []byte(c.Body)):

@@ -13,6 +13,7 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/internal/db/mysqllogin"
 	"github.com/forestall/forestall/probes"
+"github.com/forestall/forestall/probes/internal/session"
 )
 
 // slowWrite is how long the probe's write may take before the probe looks for its cause.
@@ -48,7 +49,7 @@ func checkRole(ctx context.Context, login mysqllogin.Login) (string, error) {
 		return "", err
 	}
 	defer c.Close()
-	server, err := c.Row(ctx, "SELECT @@read_only + 0 AS read_only, CONNECTION_ID() AS id, GET_LOCK(?, 1) AS alone", ownLock)
+	server, err := c.Row(ctx, "SELECT @@read_only + 0 AS read_only, CONNECTION_ID() AS id, GET_LOCK(?, 1) AS alone, ? AS padding", ownLock, session.Padding)
 	switch {
 	case err != nil:
 		return "", err
@@ -74,7 +75,7 @@ func checkRole(ctx context.Context, login mysqllogin.Login) (string, error) {
 var errLocked = errors.New("a lock blocks writes")
 
 // write passes with a warning while a client holds a global lock, as some backups do.
-func write(ctx context.Context, c *mysqllogin.Conn, login mysqllogin.Login, session int64) (string, error) {
+func write(ctx context.Context, c *mysqllogin.Conn, login mysqllogin.Login, id int64) (string, error) {
 	if err := c.Exec(ctx, "SET sql_log_bin = 0, lock_wait_timeout = 1, innodb_lock_wait_timeout = 1"); err != nil {
 		return "", err
 	}
@@ -86,7 +87,7 @@ func write(ctx context.Context, c *mysqllogin.Conn, login mysqllogin.Login, sess
 			return
 		}
 		defer other.Close()
-		if row, _ := other.Row(ctx, "SELECT 1 FROM information_schema.processlist WHERE id = ? AND state LIKE 'Waiting for%lock'", session); row != nil {
+		if row, _ := other.Row(ctx, "SELECT 1 FROM information_schema.processlist WHERE id = ? AND state LIKE 'Waiting for%lock'", id); row != nil {
 			cancel(errLocked)
 		}
 	}).Stop()

@@ -16,6 +16,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/probes"
+"github.com/forestall/forestall/probes/internal/session"
 )
 
 // refused holds the error codes with which a working server rejects the probe's
@@ -46,11 +47,16 @@ func rejected(err error) bool {
 	return errors.Is(err, mysql.ErrUnknownPlugin) || errors.Is(err, mysql.ErrCleartextPassword) || errors.Is(err, mysql.ErrOldPassword)
 }
 
+var sessions session.Watch
+
+// noThread is the error code of a server that cannot start a thread for a session.
+const noThread = 1135
+
 // Probe implements the mysql probe type. The options set the account and the query,
 // which defaults to SELECT 1. A rejected login is inconclusive.
 func Probe(ctx context.Context, t probes.Target) probes.Result {
 	if t.Spec.Name == forestall.DefaultProbeName && t.Group.MySQL != nil {
-		return probes.Run(ctx, t, probeManaged)
+		return sessions.Refine(ctx, t.Address, probes.Run(ctx, t, probeManaged))
 	}
 	return probes.Run(ctx, t, work)
 }
@@ -83,6 +89,8 @@ func classify(err error) error {
 	switch e, responded := errors.AsType[*mysql.MySQLError](err); {
 	case rejected(err):
 		return probes.Unclear(err)
+	case responded && e.Number == noThread:
+		return probes.Failed(forestall.ProbeNoSession, err)
 	case responded && busy[e.Number]:
 		return probes.Busy(err)
 	case errors.Is(err, mysql.ErrInvalidConn), errors.Is(err, driver.ErrBadConn): // the connection was closed

@@ -24,6 +24,7 @@ import (
 	"github.com/forestall/forestall/internal/db/pglogin"
 	"github.com/forestall/forestall/internal/net/netallow"
 	"github.com/forestall/forestall/probes"
+"github.com/forestall/forestall/probes/internal/session"
 )
 
 // name is the application name of the probe's sessions.
@@ -37,10 +38,15 @@ const maxStuckProbes = 4
 // New returns the probe of type postgres. It takes the role and password from the
 // group's postgres section.
 func New() probes.Probe {
-	return (&prober{host: hostname()}).probe
+	return (&prober{host: hostname(), sessions: session.Watch{Hello: sslRequest, Refusal: "E"}}).probe
 }
 
+// sslRequest is the first message of a client that asks for TLS. The server responds with one byte, or with
+// an error if it cannot fork.
+var sslRequest = []byte{0, 0, 0, 8, 4, 210, 22, 47}
+
 type prober struct {
+	sessions session.Watch
 	opener pglogin.Opener
 	host   string // key of the probe's row, so that each probing node writes its own
 }
@@ -73,7 +79,7 @@ func (p *prober) probe(ctx context.Context, t probes.Target) probes.Result {
 	case cause != nil && r.Reason != cause.Error(): // a timeout
 		r.Reason += ": " + cause.Error()
 	}
-	return r
+	return p.sessions.Refine(ctx, t.Address, r)
 }
 
 // session logs in and checks the server.
@@ -131,9 +137,9 @@ func (p *prober) work(ctx context.Context, c *pgx.Conn) (string, error) {
 	var standby bool
 	var stuck int
 	var on string
-	err := c.QueryRow(ctx, `SELECT pg_is_in_recovery(), count(pid), coalesce(max(wait_event_type || ' ' || wait_event), 'an unknown event')
+	err := c.QueryRow(ctx, `SELECT pg_is_in_recovery(), count(pid), coalesce(max(wait_event_type || ' ' || wait_event), 'an unknown event'), $2::text
 		FROM (SELECT) one LEFT JOIN pg_stat_activity ON application_name = $1 AND usename = current_user AND pid <> pg_backend_pid()
-		AND state = 'active' AND query_start < clock_timestamp() - interval '5 s'`, name).Scan(&standby, &stuck, &on)
+		AND state = 'active' AND query_start < clock_timestamp() - interval '5 s'`, name, session.Padding).Scan(&standby, &stuck, &on, nil)
 	if err != nil {
 		return "", fmt.Errorf("first query: %w", err)
 	}

@@ -24,6 +24,7 @@ import (
 	"github.com/forestall/forestall/internal/db/resp"
 	"github.com/forestall/forestall/internal/net/netallow"
 	"github.com/forestall/forestall/probes"
+"github.com/forestall/forestall/probes/internal/session"
 )
 
 // user is the Redis ACL user that the probe logs in as. The driver creates it.
@@ -37,7 +38,10 @@ func New() probes.Probe {
 		host = "unknown"
 	}
 	key := "forestall:probe:" + host + ":" + rand.Text()[:8]
-	return func(ctx context.Context, t probes.Target) probes.Result { return probe(ctx, t, key) }
+	sessions := session.Watch{Hello: []byte("PING\r\n")}
+	return func(ctx context.Context, t probes.Target) probes.Result {
+return sessions.Refine(ctx, t.Address, probe(ctx, t, key))
+}
 }
 
 // errUnclear marks an error that makes the probe inconclusive.
@@ -93,6 +97,9 @@ func work(ctx context.Context, t probes.Target, key string) (string, error) {
 		return "", err
 	}
 	if info["role"] == "master" {
+		if _, err := c.Do(ctx, "PING", session.Padding); err != nil && resp.Kind(err) == "" { // the write finds any error of the server
+			return "", err
+		}
 		return write(ctx, c, key)
 	}
 	return checkReplication(ctx, c, info, t.Group.Redis.TLS, password)

@@ -87,18 +87,20 @@ func (m *meter) endWait(now time.Time) {
 
 // overdue reports whether the endpoint has been silent for far longer than is usual for such a request.
 // Without a precedent, a request is overdue only if the endpoint has stopped responding to others too.
-func (m *meter) overdue(now time.Time) bool {
+func (m *meter) overdue(now time.Time) bool { return m.late(m.usual.Overdue, now) }
+
+func (m *meter) late(beyond func(pace.Kind, time.Duration, bool) bool, now time.Time) bool {
 	if !m.open || m.atWill || m.quiet.IsZero() {
 		return false
 	}
 	wait := now.Sub(m.quiet)
 	silent := now.Sub(m.respondedAt) > wait/2 && (m.sentSince > 1 || m.asked.IsZero())
-	return wait > 2*m.longest && m.usual.Overdue(m.kind, wait, m.due && silent) && !m.upload.awaitsClient()
+	return wait > 2*m.longest && beyond(m.kind, wait, m.due && silent) && !m.upload.awaitsClient()
 }
 
 // giveUp returns the outcome of a request whose client has left.
 func (m *meter) giveUp(now time.Time) outcome {
-	if m.overdue(now) {
+	if m.late(m.usual.Missed, now) {
 		return unanswered
 	}
 	if m.open && !m.quiet.IsZero() && now.Sub(m.quiet) >= pace.MinWait && m.respondedAt.After(m.quiet.Add(now.Sub(m.quiet)/2)) {
@@ -120,13 +122,24 @@ func (m *meter) end(how outcome, now time.Time) {
 		return
 	}
 	m.open = false
-	m.counts[how]++
+	if m.counts[how]++; how.isFailure() && !m.familiar(how) {
+ m.unfamiliar++
+}
 	if m.endWait(now); how != cut {
 		m.durations.Add(m.waited - m.rtt)
 	}
 	if how == served {
 		m.usual.Served(m.kind, m.longest, now)
 	}
+}
+
+// familiar reports whether a failure shows that the endpoint has become worse. In an unknown protocol, closing a
+// connection may be the right response to its client.
+func (m *meter) familiar(how outcome) bool {
+	if m.kind == pace.Session || m.kind == pace.Greeting {
+		return how != broken
+	}
+	return m.usual.Familiar(m.kind)
 }
 
 func (o outcome) forBalancer() balance.Outcome {
@@ -157,8 +170,10 @@ func (m *meter) report(s *forestall.EndpointStatus, now time.Time) {
 		s.LongestWait = max(s.LongestWait, forestall.Duration(now.Sub(m.asked)))
 	}
 	if m.overdue(now) {
-		s.Stalled++
-	} else if now.Sub(m.heard) <= advancingFor {
+		if s.Stalled++; !m.familiar(unanswered) {
+			s.Unfamiliar++
+		}
+	} else if m.open && m.asked.IsZero() && (now.Sub(m.heard) <= advancingFor || m.quiet.IsZero()) { // or the client is slow
 		s.Advancing++
 	}
 }

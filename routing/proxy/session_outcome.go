@@ -66,7 +66,7 @@ func (s *session) record(ctx context.Context, began time.Time, refusal string) {
 	case s.why != "":
 		how, l = outcomeOfDrop(s.why), s.server.link
 	case s.server != nil:
-		if ctx.Err() == nil && !s.opening.quiet.IsZero() && s.rt.usual.Overdue(pace.Session, time.Since(s.opening.quiet), true) {
+		if ctx.Err() == nil && !s.opening.quiet.IsZero() && s.rt.usual.Missed(pace.Session, time.Since(s.opening.quiet), true) {
 			how = unanswered
 		}
 		s.endLogin(s.server, how)

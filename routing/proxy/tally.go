@@ -18,6 +18,7 @@ type tally struct {
 
 	// Since the router started.
 	counts    [outcomes]uint64
+	unfamiliar uint64
 	latency   histogram // until a response began
 	durations forestall.LatencyCounts
 }
@@ -47,7 +48,7 @@ func (t *tally) counters() (forestall.EndpointStatus, float64) {
 	n := &t.counts
 	return forestall.EndpointStatus{
 		Served: n[served] + n[rejected], Rejected: n[rejected], Errors: n[serverError], Failed: n[broken] + n[unanswered], Unanswered: n[unanswered],
-		Abandoned: n[abandoned], Latency: t.latency.counts, Durations: t.durations,
+		Abandoned: n[abandoned], Unfamiliar: t.unfamiliar, Latency: t.latency.counts, Durations: t.durations,
 	}, t.latency.seconds
 }
 

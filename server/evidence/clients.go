@@ -6,7 +6,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/internal/traffic"
-	"github.com/forestall/forestall/server/scheduler"
+	"github.com/forestall/forestall/server/internal/served"
 )
 
 const (
@@ -14,36 +14,49 @@ const (
 	clientMemory = 15 * time.Second
 	// reportInterval is the period that one report of a router covers.
 	reportInterval = time.Second
-	// A resource rejects its clients after rejectCount server errors in a row, which span rejectSpan.
-	rejectCount, rejectSpan = 5, 2 * time.Second
-	// compareFor is how long its requests then go to another instance, for comparison.
-	compareFor = 3 * time.Second
+	// A login that is refused takes at most loginBytes, and a statement at least statementBytes.
+	loginBytes, statementBytes = 1000, 50
 )
 
-// clients records what the clients of a resource get through the routers.
+// clients records what the clients of a resource get through the routers. Its times are the latest of their kind.
 type clients struct {
+	requests   served.Requests
+	done, lost int // totals
+	routers    map[forestall.NodeID]routerOutcomes
+
 	failedAt time.Time // a connection failed
 	activeAt time.Time // a connection carried data, or may have
 
 	servedAt       time.Time // an HTTP request was served; the start of the report that showed it
 	servedRemoteAt time.Time // the same, through another node's router
 	dialedRemoteAt time.Time // another node's router opened a connection, timed likewise
+	respondedAt    time.Time // a response began, in any protocol
+	advancedAt     time.Time // an HTTP response was in transfer
+	slowAt         time.Time // requests were lost, although overdue ones completed or the throughput was at its peak
 
-	errors                  uint64 // HTTP server errors since the last served request
-	firstErrorAt, lastError time.Time
-	rejectedAt              time.Time // when those errors reached rejectCount and rejectSpan
+	lostAt       time.Time // a request failed or became overdue
+	endedAt      time.Time // one failed, or its client gave up
+	lastError    time.Time // one got a server error
+	unfamiliarAt time.Time // one did whose kind has never been served
 }
 
+type routerOutcomes struct{ doneAt, lostAt time.Time }
+
 // noteClients records the traffic since a router's previous report as evidence about its endpoints.
-func (s *Store) noteClients(node forestall.NodeID, st *forestall.RouterStatus, since traffic.Group, at time.Time) {
+func (s *Store) noteClients(node forestall.NodeID, last, st *forestall.RouterStatus, since traffic.Group, at time.Time) {
 	for _, e := range st.Endpoints {
 		r := s.resources[e.Resource]
 		if r == nil {
 			continue
 		}
 		more, metered := since.Resources[e.Resource], r.metered || r.holdsData && countsOpenConnections(st, &e)
-		if r.holdsData { // a database that refuses or delays new sessions is reachable, and its open ones may be writing
-			more.Errors, more.Failed = 0, more.Failed-min(more.Failed, more.Unanswered)
+		var before forestall.EndpointStatus
+		if i := slices.IndexFunc(last.Endpoints, func(b forestall.EndpointStatus) bool { return b.Resource == e.Resource }); i >= 0 {
+			before = last.Endpoints[i]
+		}
+		r.noteOutcomes(node, &before, &e, &more, at)
+		if r.holdsData && (!slices.Contains(r.failingFrom, node) || slices.Contains(r.failingFrom, r.owner)) { // a database that refuses or delays new sessions is reachable, and its open ones may be writing
+			more.Failed -= min(more.Failed, more.Unanswered)
 		}
 		switch {
 		case more.Failed > 0 && more.Served == 0: // Failed includes timeouts, such as those of long polls
@@ -57,7 +70,6 @@ func (s *Store) noteClients(node forestall.NodeID, st *forestall.RouterStatus, s
 		if node != r.owner && more.Total > 0 {
 			r.clients.dialedRemoteAt = at.Add(-reportInterval)
 		}
-		r.clients.noteResponses(more, e, node != r.owner, at)
 	}
 }
 
@@ -67,48 +79,59 @@ func countsOpenConnections(st *forestall.RouterStatus, e *forestall.EndpointStat
 	return len(st.Unchecked) == 0 && e.Latency != forestall.LatencyCounts{}
 }
 
-func (c *clients) noteResponses(more traffic.Counts, e forestall.EndpointStatus, remote bool, at time.Time) {
-	if more.Errors > 0 {
-		if c.errors == 0 || at.Sub(c.lastError) > clientMemory {
-			c.errors, c.firstErrorAt, c.rejectedAt = 0, at, time.Time{}
-		}
-		c.errors, c.lastError = c.errors+more.Errors, at
-	}
-	switch {
-	case more.Served > 0:
-		c.errors, c.rejectedAt, c.servedAt = 0, time.Time{}, at.Add(-reportInterval)
-		if remote {
-			c.servedRemoteAt = c.servedAt
-		}
-	case e.Served == 0 && e.Total > e.Errors+e.Failed+e.Abandoned+uint64(max(e.Open, 0)): // an earlier release's router, which does not count served requests
-		c.errors, c.rejectedAt = 0, time.Time{}
-	case c.rejectedAt.IsZero() && c.errors >= rejectCount && c.lastError.Sub(c.firstErrorAt) >= rejectSpan:
-		c.rejectedAt = at
-	}
-}
-
-// rejected reports whether the clients get only server errors, the last one within the given time.
-func (c *clients) rejected(within time.Duration, now time.Time) bool {
-	return !c.rejectedAt.IsZero() && now.Sub(c.lastError) <= within
-}
-
-// checkResponses reports a resource as failing if it keeps rejecting clients that another member
-// has served, whatever its probes show. Without that comparison, the cause may be the requests or a
-// dependency that all members share.
-func (s *Store) checkResponses(g *group, r *resource, seen *scheduler.Observation, now time.Time) {
-	c := &r.clients
-	seen.Rejecting = c.rejected(TTL, now)
-	if !r.comparable || !c.rejected(dropAfter, now) || c.lastError.Sub(c.rejectedAt) <= compareFor {
+// noteOutcomes counts the requests between two reports of a router. One of an unfamiliar kind may be a bad
+// client's or a long poll, so it is lost only if the probes fail too.
+func (r *resource) noteOutcomes(node forestall.NodeID, before, e *forestall.EndpointStatus, more *traffic.Counts, at time.Time) {
+	c, unfamiliar := &r.clients, int(e.Unfamiliar-before.Unfamiliar)
+	done, lost := int(more.Served), int(more.Lost())+e.Stalled-before.Stalled
+	if e.Total < before.Total { // the router has restarted
 		return
 	}
-	if slices.ContainsFunc(g.members, func(id forestall.ResourceID) bool {
-		other := s.resources[id]
-		return other != nil && other.clients.servedAt.After(c.rejectedAt) && other.clients.lastError.Before(c.firstErrorAt)
-	}) {
-		seen.FailingFrom, seen.PassingFrom, seen.Confirmed = []forestall.NodeID{clientsObserver}, nil, []forestall.NodeID{leaderObserver}
-		seen.FailingSince, seen.ErrorsSince, seen.Serving = c.firstErrorAt, c.firstErrorAt, false
-		seen.Failure, seen.FailureWhy = forestall.ProbeWrongResponse, "it returns only server errors to clients that another instance serves"
+	if e.Served == 0 { // the router sees only sessions, and the data of those that are open
+		done = int(more.Total) - lost + min(e.Open, max(0, int(more.Bytes)-loginBytes*int(more.Total))/statementBytes)
 	}
+	if at.Sub(r.allFailedAt) > reportTimeout {
+		lost -= unfamiliar
+	}
+	c.requests.Add(done, lost, at)
+	c.done, c.lost = c.done+done, c.lost+lost
+
+	router, began := c.routers[node], at.Add(-reportInterval)
+	mark := func(t *time.Time, at time.Time, happened bool) {
+		if happened {
+			*t = at
+		}
+	}
+	mark(&router.doneAt, at, done > 0)
+	mark(&router.lostAt, at, lost > 0)
+	mark(&c.lostAt, at, lost > 0)
+	mark(&c.endedAt, at, more.Lost() > 0)
+	mark(&c.lastError, at, more.Errors > 0 && lost > 0 && !r.holdsData)
+	mark(&c.unfamiliarAt, at, more.Errors > 0 && unfamiliar > 0)
+	mark(&c.servedAt, began, more.Served > 0)
+	mark(&c.servedRemoteAt, began, more.Served > 0 && node != r.owner)
+	mark(&c.respondedAt, at, more.Served > 0 || more.Latency != forestall.LatencyCounts{})
+	mark(&c.advancedAt, at, e.Advancing > 0)
+	mark(&c.slowAt, at, more.Served > 0 && (more.Errors == 0 && more.Latency.Quantile(0.5) >= reportInterval || c.requests.Lost() >= mostLost && c.requests.Saturated()))
+	if c.routers == nil {
+		c.routers = map[forestall.NodeID]routerOutcomes{}
+	}
+	c.routers[node] = router
+}
+
+// sparesRouter reports whether the clients of some router have been served, and lost nothing, since a time.
+func (c *clients) sparesRouter(since time.Time) bool {
+	for _, r := range c.routers {
+		if r.doneAt.Sub(since) > TTL && r.lostAt.Before(since) {
+			return true
+		}
+	}
+	return false
+}
+
+// transfers reports whether a response advances. An endless one must not hide a hang.
+func (c *clients) transfers(now time.Time) bool {
+	return now.Sub(c.advancedAt) <= reportTimeout && now.Sub(c.respondedAt) < longestTransfer
 }
 
 // waitsSince reports whether a request that was sent to the resource by the given time still waits

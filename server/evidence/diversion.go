@@ -7,6 +7,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/server/fsm"
+"github.com/forestall/forestall/server/internal/facts"
 	"github.com/forestall/forestall/server/scheduler"
 )
 
@@ -60,18 +61,17 @@ func (s *Store) UsableFrom(id forestall.ResourceID, node forestall.NodeID) (work
 func (s *Store) observeDiversion(r *resource, seen *scheduler.Observation, now time.Time) {
 	runs := seen.Running != "no" && !s.node(r.owner).notReporting(now)
 	fails := len(seen.FailingFrom) > 0 && len(seen.PassingFrom) == 0
-	overloaded := seen.ErrorsSince.IsZero() && now.Sub(r.clients.servedAt) <= reportTimeout // its load would overload the others too
-	r.diverted = r.multi && !r.standby && runs && (fails && !overloaded || r.comparable && r.clients.rejected(compareFor, now))
-	r.works = runs && (len(seen.PassingFrom) > 0 || overloaded) && (seen.Ready || !r.standby)
-	seen.StandsIn = r.standsIn && r.works && now.Sub(r.clients.servedAt) <= TTL
+	loss := seen.Service
+	// The load of an instance that serves what it can would overload the others too.
+	overloaded := seen.ErrorsSince.IsZero() && (loss.Cause == facts.ByLoad || now.Sub(r.clients.servedAt) <= reportTimeout && r.clients.requests.Lost() < mostLost)
+	r.diverted = r.multi && !r.standby && (runs && fails && !overloaded || r.service.trial.diverts() || loss.Compared && loss.Constant)
+	r.works = runs && (len(seen.PassingFrom) > 0 || overloaded) && (seen.Ready || !r.standby) && loss.DueSince.IsZero()
+	seen.StandsIn = r.standsIn && r.works && now.Sub(r.clients.servedAt) <= TTL && r.clients.requests.Lost() < mostLost
 }
 
 // covered reports whether routers can send the new requests of r to another member.
 func (s *Store) covered(g *group, r *resource) bool {
-	return slices.ContainsFunc(g.members, func(id forestall.ResourceID) bool {
-		other := s.resources[id]
-		return other != nil && other != r && other.works && (other.address != "" || other.standsIn)
-	})
+	return s.anyOther(g, r, func(other *resource) bool { return other.works && (other.address != "" || other.standsIn) })
 }
 
 // mayStandIn reports whether the standby m may take requests without a failover. It must need no

@@ -6,11 +6,11 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/server/internal/served"
 	"github.com/forestall/forestall/server/scheduler"
 )
 
-// This file sorts a resource's evidence into proof of failure, silence and signs of life
-// (docs/adr/0329).
+// This file finds out whether a resource completes any work. service.go measures how much (docs/adr/0329).
 
 // slowRequest is how long one request may block an instance whose other clients have nowhere else to go.
 const slowRequest = 10 * time.Second
@@ -42,68 +42,54 @@ func (s *Store) observe(g *group, id forestall.ResourceID, r *resource, seen *sc
 	}
 	s.observeBusy(g, id, r, seen, now)
 	s.confirm(g, r, seen, now)
-	s.checkResponses(g, r, seen, now)
+	s.observeService(g, id, r, seen, now)
 	s.observeDiversion(r, seen, now)
 }
 
 // tolerance returns the group's grace period, or the time after which a report is late if that is longer.
 func (r *reach) tolerance() time.Duration { return max(r.policy.Grace.D(), reportTimeout) }
 
-// observeLife looks for signs of life in a resource whose probes fail. Each one restarts its tolerance,
-// as does a probe that passes on another node.
+// observeLife finds out since when a resource whose probes fail has completed nothing at all.
 func (s *Store) observeLife(g *group, r *resource, seen *scheduler.Observation, now time.Time) {
 	if len(seen.FailingFrom) == 0 {
 		return
 	}
 	c := &r.clients
+	if seen.Running == "yes" && !s.node(r.owner).notReporting(now) && (c.transfers(now) || c.requests.Overloaded(now) && !r.holdsData) {
+		r.progressedAt = now
+	}
 	alive := latest(r.committedAt, r.progressedAt, c.servedAt)
 	seen.SilentSince = latest(r.failingSince, alive)
 	if r.passedAt.After(r.failingSince) { // the next probe was not due earlier
 		seen.SilentSince = latest(seen.SilentSince, r.passedAt.Add(reportInterval))
 	}
 	if !seen.ErrorsSince.IsZero() { // background work does not contradict a definite error
-		seen.Serving = now.Sub(c.servedAt) <= reportTimeout && (c.lastError.Before(seen.ErrorsSince) || s.allRespondWrongly(g, now))
+		seen.Serving = now.Sub(c.servedAt) <= reportTimeout && (c.lastError.Before(seen.ErrorsSince) || s.othersFailProbes(g, r, now) || c.requests.Overloaded(now))
 		return
 	}
 	justNow := now.Sub(alive) <= reportTimeout && seen.Running == "yes" && !s.node(r.owner).notReporting(now)
 	lasts := r.policy.Grace.D()
-	if seen.Failure == forestall.ProbeBusy && alive.Equal(c.servedAt) && c.errors == 0 { // it is not silent, and clients may be rare
+	if seen.Failure == forestall.ProbeBusy && alive.Equal(c.servedAt) && c.requests.Lost() < served.Noise { // it is not silent, and clients may be rare
 		lasts = max(lasts, clientMemory)
 	}
 	seen.Serving = justNow || alive.After(r.failingSince) && now.Sub(alive) < lasts
 }
 
-// allRespondWrongly reports whether the probes of several members get wrong responses, and no member works.
-// The errors then come from something that they share, and a restart would only stop the requests that succeed.
-func (s *Store) allRespondWrongly(g *group, now time.Time) bool {
-	wrong := 0
-	for _, id := range g.members {
-		switch m := s.resources[id]; {
-		case m == nil:
-		case now.Sub(m.wrongAt) <= reportTimeout:
-			wrong++
-		case m.works:
-			return false
-		}
-	}
-	return wrong > 1
-}
-
-// observeBusy finds out whether one long command or request may explain the silence of a running resource.
+// observeBusy finds out whether a start, or one long command or request may explain the silence of a running resource.
 func (s *Store) observeBusy(g *group, id forestall.ResourceID, r *resource, seen *scheduler.Observation, now time.Time) {
-	if seen.Running != "yes" || s.node(r.owner).notReporting(now) {
+	if seen.Running != "yes" && !r.observed.Starting || s.node(r.owner).notReporting(now) {
 		return
 	}
 	if r.observed.Data == nil {
 		r.busyAt = r.observed.At
 	}
 	switch {
+	case r.observed.Starting:
+		seen.Busy, seen.BusyFor = true, forestall.Duration(r.startLimit)
 	case r.serial && now.Sub(r.busyAt) <= TTL: // the agent may get a response before the probes do
 		seen.Busy = true
 	case r.multi && len(seen.FailingFrom) > 0 && s.waitsSince(id, seen.SilentSince.Add(reportInterval), now):
-		if seen.Busy, seen.BusyFor = true, r.drain; !s.covered(g, r) {
-			seen.BusyFor = min(r.drain, forestall.Duration(slowRequest))
-		}
+		seen.Busy, seen.BusyFor = true, forestall.Duration(s.requestTime(g, r))
 	}
 }
 

@@ -65,8 +65,11 @@ func (s *Store) notePositions(g *group, o forestall.Observed) {
 			own.Replayed = d.Replayed
 		}
 		if o.Granted.Primary.Known() && g.primarySilent(o.At) && p.mayHaveClients(s.resources[p.primary], o.At) {
-			for _, each := range p.standbys {
-				each.Required, each.Primary = each.Required.Max(o.Granted.Required), each.Primary.Max(o.Granted.Primary)
+			for id, each := range p.standbys {
+				each.Primary = each.Primary.Max(o.Granted.Primary)
+				if o.At.Sub(g.progress[id].advancedAfter) > recentWrites { // until then, even the oldest grant is recent
+					each.Required = each.Required.Max(o.Granted.Required)
+				}
 			}
 		}
 	case o.Resource != g.primary:

@@ -13,7 +13,7 @@ import (
 )
 
 // failureOrder lists the failures of a probe by how much they show about the resource, least first.
-var failureOrder = []forestall.ProbeFailure{forestall.ProbeNoConnection, forestall.ProbeRefused, forestall.ProbeNoResponse, forestall.ProbeBusy, forestall.ProbeWrongResponse}
+var failureOrder = []forestall.ProbeFailure{forestall.ProbeNoConnection, forestall.ProbeRefused, forestall.ProbeNoResponse, forestall.ProbeNoSession, forestall.ProbeBusy, forestall.ProbeWrongResponse}
 
 // classifyProbes adds to seen how the probes fail, and whether that is proof of a failure.
 //
@@ -36,7 +36,7 @@ func (s *Store) classifyProbes(r *resource, seen *scheduler.Observation, now tim
 			}
 			// A firewall can refuse another node's connections, so that counts only after the tolerance.
 			own := e.Vantage == r.owner
-			definite := e.Failure == forestall.ProbeWrongResponse || e.Failure == forestall.ProbeRefused && (own || seen.Silent)
+			definite := e.Failure == forestall.ProbeWrongResponse || e.Failure == forestall.ProbeRefused && (own && !r.observed.Starting || seen.Silent)
 			if !e.PassedBefore || !own && !definite || s.passesSomewhere(r, e.Signal, now) {
 				continue
 			}
@@ -49,10 +49,8 @@ func (s *Store) classifyProbes(r *resource, seen *scheduler.Observation, now tim
 		r.passedAt = latest(r.passedAt, passedAt)
 		seen.JustRecovered = now.Sub(r.allFailedAt) < facts.ConfirmFor
 	} else if len(seen.FailingFrom) > 0 {
-		if r.allFailedAt = now; seen.Failure == forestall.ProbeNoResponse {
+		if r.allFailedAt = now; seen.Failure.TimedOut() {
 			r.timedOutAt = now
-		} else if seen.Failure == forestall.ProbeWrongResponse {
-			r.wrongAt = now
 		}
 	}
 	if errorAt.IsZero() || r.errorsSince.IsZero() {

@@ -57,6 +57,9 @@ type reach struct {
 	serial    bool      // one slow command blocks all clients
 	busyAt    time.Time // it last ran without responding to its agent
 
+	checks []string // the signals of probes that do not act as a database client
+	startLimit time.Duration
+
 	multi      bool               // several instances may be active
 	drain      forestall.Duration // policy.drain_timeout
 	comparable bool               // it is active, and no operation or affinity selects its requests
@@ -74,6 +77,7 @@ func (r *reach) describe(m forestall.Resource, spec forestall.GroupSpec, members
 	r.serial, r.holdsData, r.watched = can.SingleThreaded, can.HoldsData, can.FixedMembers
 	r.selfSufficient = r.watched && spec.WriterPolicy == forestall.Multi && !can.RoleCommands && (m.IsActive() || m.Tier == forestall.Hot)
 	r.runningWorker = (m.IsActive() || m.Role == forestall.RoleStandby && m.Tier == forestall.Hot) && spec.IsWorker()
+	r.startLimit, r.checks = spec.StartLimit(), r.checks[:0]
 	l := spec.Listen
 	r.metered = l != nil && l.Protocol != "" && l.Protocol != forestall.ProtocolTCP && l.TLS != forestall.TLSPass
 	r.multi, r.drain, r.standsIn = spec.WriterPolicy == forestall.Multi, spec.Policy.DrainTimeout, mayStandIn(m, &spec, &can, members)
@@ -83,6 +87,11 @@ func (r *reach) describe(m forestall.Resource, spec forestall.GroupSpec, members
 	}
 	if !r.holdsData {
 		return
+	}
+	for _, p := range spec.Probes {
+		if p.Type != spec.Driver || len(p.Expect)+len(p.Options) > 0 {
+			r.checks = append(r.checks, "probe."+p.Name)
+		}
 	}
 	for _, other := range members {
 		if other.Node != m.Node {
@@ -135,7 +144,7 @@ func (s *Store) Dials(now time.Time) map[forestall.ResourceID]string {
 	for id, r := range s.resources {
 		switch {
 		case r.address == "" || r.runningWorker:
-		case r.leaderHasPath() && (!r.failingSince.IsZero() || s.node(r.owner).notReporting(now)):
+		case !r.connectedAt.IsZero() && (!r.failingSince.IsZero() || s.node(r.owner).notReporting(now)):
 			due[id] = r.address
 		case routine < maxRoutineDials && now.Sub(r.dialedAt) >= dialEvery*time.Duration(1+len(s.resources)/2000):
 			due[id], routine = r.address, routine+1
@@ -154,7 +163,7 @@ func (s *Store) Dialed(id forestall.ResourceID, connected bool, at time.Time) {
 	}
 	if connected {
 		r.connectedAt, r.firewalled = at, false
-	} else if failing, passing, _ := s.probeResults(r, at); len(failing) == 0 && len(passing) > 0 {
+	} else if failing, passing, _ := s.probeResults(r, at); len(failing) == 0 && len(passing) > 0 && at.Sub(r.connectedAt) > TTL && r.service.Since.IsZero() {
 		r.firewalled = true
 	}
 	r.dialedAt = at
@@ -162,15 +171,20 @@ func (s *Store) Dialed(id forestall.ResourceID, connected bool, at time.Time) {
 
 func (r *reach) leaderHasPath() bool { return !r.connectedAt.IsZero() && !r.firewalled }
 
+// leaderRefused reports whether the leader's TCP check fails now.
+func (r *reach) leaderRefused(now time.Time) bool {
+	return r.leaderHasPath() && r.dialedAt.After(r.connectedAt) && now.Sub(r.dialedAt) <= TTL
+}
+
 // confirm adds the observers that confirm the failing probes in seen: the leader, the resource's agent
 // and its clients. It then derives whether the resource is unreachable or isolated.
 func (s *Store) confirm(g *group, r *resource, seen *scheduler.Observation, now time.Time) {
-	refused := r.leaderHasPath() && r.dialedAt.After(r.connectedAt) && now.Sub(r.dialedAt) <= TTL
+	refused := r.leaderRefused(now)
 	witnesses := r.witnesses(seen.FailingFrom)
 	// A probe that has never passed must not count as a failure just because the resource's
 	// agent restarts.
 	chronic := witnesses == 0 && s.node(r.owner).reported.Sub(r.failingSince) > r.tolerance()
-	remote := slices.ContainsFunc(seen.PassingFrom, func(n forestall.NodeID) bool { return n != r.owner })
+	remote := seen.ReachedFromOthers(r.owner)
 	if r.watched && s.node(r.owner).notReporting(now) {
 		r.withoutAgent(seen, remote, chronic && !refused)
 	}
@@ -224,7 +238,7 @@ func (r *resource) respondsRemotely(seen *scheduler.Observation, now time.Time) 
 	}
 	return seen.Failure != "" && slices.ContainsFunc(r.evidence, func(e forestall.Evidence) bool {
 		responded := e.Failure == forestall.ProbeBusy || e.Failure == forestall.ProbeWrongResponse
-		slowLocally := e.Failure == forestall.ProbeNoResponse && slices.Contains(seen.FailingFrom, r.owner)
+		slowLocally := e.Failure.TimedOut() && slices.Contains(seen.FailingFrom, r.owner)
 		return e.Vantage != r.owner && slices.Contains(seen.FailingFrom, e.Vantage) && (responded || slowLocally)
 	})
 }

@@ -64,7 +64,7 @@ func (s *Store) tick(state State, existing iter.Seq[forestall.Group], known []fo
 			if m.Health != forestall.Unknown {
 				r.wasDegraded = m.Health == forestall.HealthDegraded
 			}
-			if spec.Stopped() {
+			if spec.Stopped() && (m.Stopped || !m.IsActive()) {
 				r.evidence, r.calm = nil, nil
 			}
 			r.evidence.remove(func(e forestall.Evidence) bool { return now.Sub(e.At) > dropAfter })

@@ -29,7 +29,7 @@ func (s *Store) restamp(g *group, r *resource, seen *scheduler.Observation, now 
 	score, flush := &r.report.Score, g.progress[r.observed.Resource].Flush
 	// An age counts only while it is far from any timeout.
 	uncritical := func(t time.Time) bool { return now.Sub(t) <= TTL-time.Second || now.Sub(t) > dropAfter }
-	timeless = len(seen.FailingFrom) == 0 && seen.Running != "unknown" && !s.node(r.owner).notReporting(now) &&
+	timeless = len(seen.FailingFrom) == 0 && seen.Service.Since.IsZero() && seen.Running != "unknown" && !s.node(r.owner).notReporting(now) &&
 		now.Sub(r.elevatedAt) > dropAfter && (seen.Ready || now.Sub(seen.ReadyAt) > dropAfter) && uncritical(score.At) && uncritical(flush.At) && !flush.Stalled
 	next := &s.scratch
 	*next = stampedView{*seen, r.observed.Config, permille(score.Percent), score.Cause, flush, r.observed.Epoch}

@@ -140,9 +140,9 @@ type resource struct {
 	passedAt     time.Time // a node's probes last passed while another's failed
 	allFailedAt  time.Time // probes last failed on every node
 	timedOutAt   time.Time // the same, although it accepted connections
-	wrongAt      time.Time // the same, with a wrong response
 	errorsSince  time.Time // see scheduler.Observation
 	clients      clients
+	service measurement
 	diverted     bool // as of the last view: routers should send its new requests elsewhere
 	works        bool // as of the last view: it could take requests
 	failingSince time.Time

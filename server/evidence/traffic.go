@@ -23,7 +23,7 @@ func (s *Store) noteTraffic(node forestall.NodeID, st *forestall.RouterStatus, a
 	last, reported := s.routers[st.Group][node]
 	more := traffic.Between(&last, st)
 	if reported || s.node(node).unusedRoute(st.Group) != nil {
-		s.noteClients(node, st, more, at)
+		s.noteClients(node, &last, st, more, at)
 	}
 	t := s.traffic[st.Group]
 	if t == nil {

@@ -208,7 +208,7 @@ func (t *tx) overlay(old State) error {
 			}
 			now.ControlLoss = relaxedControlLoss(now, g.Spec)
 			now.Spec = g.Spec
-			now.Timing.LongDefaults, now.Timing.DefaultGrace = g.Timing.LongDefaults, g.Timing.DefaultGrace
+			now.Timing.LongDefaults, now.Timing.DefaultGrace, now.Timing.DefaultRestart = g.Timing.LongDefaults, g.Timing.DefaultGrace, g.Timing.DefaultRestart
 			t.setLease(&now, g.Timing.Lease)
 			g = now
 		} else {

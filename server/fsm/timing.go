@@ -49,6 +49,7 @@ func (t *tx) applyTiming(g *forestall.Group, spec forestall.GroupSpec, created b
 		return spec
 	}
 	g.Timing.LongDefaults = g.Timing.LongDefaults || created
+	g.Timing.DefaultRestart = g.Timing.DefaultRestart || created && t.Has(PositiveProof)
 	// A spec that was exported and applied again states the default, but changes nothing.
 	restated := g.Timing.DefaultGrace && spec.Tolerance() == g.Spec.Tolerance()
 	g.Timing.DefaultGrace = g.Timing.LongDefaults && spec.Policy.OnFailure.Grace == 0 || restated
@@ -131,6 +132,8 @@ func (t *tx) settleLease(c SettleLease) error {
 
 // hasTiming reports whether g has state that servers below feature version Tolerances cannot read.
 func hasTiming(g forestall.Group) bool { return g.Timing != forestall.Timing{} }
+
+func hasDefaultRestart(g forestall.Group) bool { return g.Timing.DefaultRestart }
 
 // LeaseWarnings explains why the lease of g is too short for its tolerance, if it is.
 func (s State) LeaseWarnings(g forestall.Group) []string {

@@ -306,6 +306,8 @@ var commandFeatures = []commandFeature{
 	field(PositiveProof, func(c AssumeGroup) bool { return slices.ContainsFunc(c.State.Resources, hasFailedRepair) }),
 	command[RecordChecks](PositiveProof),
 	field(PositiveProof, func(c AssumeGroup) bool { return slices.ContainsFunc(c.State.Operations, hasChecks) }),
+	field(PositiveProof, func(c ImportGroups) bool { return slices.ContainsFunc(c.Transfer.Groups, hasDefaultRestart) }),
+	field(PositiveProof, func(c AssumeGroup) bool { return hasDefaultRestart(c.State.Group) }),
 	command[NoteTraffic](PositiveProof),
 	field(PositiveProof, func(c ImportGroups) bool { return slices.ContainsFunc(c.Transfer.Resources, hasTraffic) }),
 	field(PositiveProof, func(c AssumeGroup) bool { return slices.ContainsFunc(c.State.Resources, hasTraffic) }),

@@ -45,6 +45,9 @@ func (r run) singleSwitchover() Step {
 			}
 			return r.awaitReady(why)
 		}
+		if r.urgent() {
+			return r.queueClients(fmt.Sprintf("%s is ready; %s fails its clients, so it is stopped without preparation", r.dst.ID, r.src.ID))
+		}
 		t := r.prepareTask(r.src)
 		t.Source = r.dst.Address
 		res, done, failure := r.outcome(t)
@@ -85,7 +88,11 @@ func (r run) singleSwitchover() Step {
 		return do(r.advance("drain", "routers are queueing new requests"))
 	case "drain":
 		t := r.drainTask(r.src)
-		switch res, done, failure := r.outcome(t); {
+		res, done, failure := r.outcome(t)
+		if r.urgent() {
+			res, done, failure = forestall.TaskResult{Message: "not drained"}, true, ""
+		}
+		switch {
 		case res.Refused: // serve the queued clients, and wait for the open work meanwhile
 			return do(r.route(serving(r.g.Route, r.src.ID), r.g.Epoch), r.newStep("check", "%s", failure))
 		case failure != "":
@@ -105,6 +112,13 @@ func (r run) singleSwitchover() Step {
 		return r.stopSource()
 	}
 	return r.abort("unknown step %q", r.op.Step)
+}
+
+// urgent reports whether the switchover repairs a source that fails most of its clients. Its open work and its
+// checkpoint then cannot refuse or delay the move. The final position is still compared.
+func (r run) urgent() bool {
+	seen := r.v.Seen[r.src.ID].Evidence
+	return r.s.LeavesImpaired(r.op) && seen != nil && seen.Service.Down && !seen.Service.DueSince.IsZero()
 }
 
 // queueClients makes routers queue new requests, and puts the source into phase draining.

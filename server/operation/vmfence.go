@@ -32,7 +32,7 @@ func (r run) fenceVM() Step {
 	step := r.inFlight(t, res)
 	switch {
 	case min(r.now.Sub(StepStart(r.op)), r.now.Sub(r.v.Since)) <= agentStopsWithin || r.justReturned(node):
-	case r.op.RequestedBy == fsm.ActorPlanner:
+	case r.op.RequestedBy == fsm.ActorPlanner && !r.unmanageable():
 		step.Waiting += fmt.Sprintf("; not powering off %s, because its agent is reporting; run forestall group failover %s to power it off with all its guests", node, r.op.Group)
 	default:
 		step.PowerOff, step.Successor = r.src.ID, r.op.Node
@@ -56,6 +56,13 @@ func (r run) fenceLostHost() Step {
 	return step
 }
 
+// unmanageable reports whether the VM fails its probes on all nodes, while its agent reports but cannot find out
+// its state. An agent that has just returned may be about to.
+func (r run) unmanageable() bool {
+	seen := r.v.Seen[r.src.ID]
+	return seen.Running == "unknown" && seen.Failing && !r.justReturned(r.src.Node)
+}
+
 // avoidKill returns the step to take instead of telling a reporting agent to destroy the VM, or nil.
 // An agent that has just returned connects before it reports that the VM is still running.
 func (r run) avoidKill() *Step {
@@ -69,6 +76,8 @@ func (r run) avoidKill() *Step {
 		return nil
 	case current && seen.Running == "yes", seen.Reached:
 		return new(r.abort("%s is running on %s", r.src.ID, r.src.Node))
+	case r.unmanageable():
+		return nil
 	}
 	return new(wait("%s has not reported whether %s is running; check its libvirtd, or run forestall group failover %s", r.src.Node, r.src.ID, r.op.Group))
 }

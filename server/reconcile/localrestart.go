@@ -20,7 +20,7 @@ func restartsWithoutServers(g forestall.Group, r forestall.Resource, holds []for
 		forestall.ScopeNode: {string(r.Node)}, forestall.ScopeGroup: {string(r.Group)}, forestall.ScopeResource: {string(r.ID)},
 	}
 	held := slices.ContainsFunc(holds, func(h forestall.Hold) bool { return slices.Contains(scopes[h.Scope], h.Name) })
-	return !can.Unmanaged && can.Migration == nil && !held && cmp.Or(policy.AutonomyFor[forestall.Restart], policy.Autonomy) == forestall.Auto
+	return !can.Unmanaged && can.Migration == nil && !held && (g.RestartsCrashes() || cmp.Or(policy.AutonomyFor[forestall.Restart], policy.Autonomy) == forestall.Auto)
 }
 
 // activeHolds returns the stored holds that have not expired.

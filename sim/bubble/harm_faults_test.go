@@ -164,7 +164,7 @@ func (r *incidentRun) count(f partialFault, by int) {
 			host.noContact += by
 		}
 		if delete(r.present, f.kind); by > 0 {
-			r.present[f.kind] = f
+			r.present[f.kind], r.presentSince = f, time.Now()
 		}
 	}
 }
@@ -216,6 +216,7 @@ func (r *incidentRun) impaired(node string, probe probes.Probe) probes.Probe {
 		i, _, m := r.world.Lookup(t.Address)
 		r.network.RLock()
 		blocked, busy := r.present[blockedProber].peer == node && i.Location != node, i.PID != 0 && r.downloading == i.PID
+		since := r.presentSince
 		r.network.RUnlock()
 		lossy, failure := r.crosses(packetLoss, node, i.Location), forestall.ProbeNoResponse
 		switch {
@@ -224,6 +225,10 @@ func (r *incidentRun) impaired(node string, probe probes.Probe) probes.Probe {
 		case t.Spec.Type == "tcp" || t.Spec.Type == "icmp":
 			return probe(ctx, t)
 		case m.NoSessions:
+			if time.Since(since) > 9*time.Second {
+				failure = forestall.ProbeNoSession
+			}
+		case t.Group.Kind == forestall.Database && r.crosses(largePackets, node, i.Location):
 		case busy, r.suffers(i, hangBehindProxy), lossy && r.chance((lostRequests-lostHandshakes)/(1-lostHandshakes)):
 		default:
 			return probe(ctx, t)

@@ -58,6 +58,7 @@ type incidentRun struct {
 
 	// The fleet's network mutex guards these.
 	present     map[faultKind]partialFault
+	presentSince time.Time // of the latest fault
 	requestedAt map[string]time.Time // by address
 	admitted map[int][]time.Time // by PID; see shed
 	downloading int // PID of the instance whose worker sends a download
@@ -175,6 +176,9 @@ func (r *incidentRun) injectAll() {
 }
 		end := r.inject(r.fault)
 		r.pass(r.in.lasts - time.Since(begins))
+		if d, ok := r.State().Decision(r.Group(r.groups[0].ID).LastDecision); ok && d.Class != "steady" {
+			r.note("decision: %s", d.Reason)
+		}
 		end()
 		r.note("end of the fault")
 	}

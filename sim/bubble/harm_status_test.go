@@ -49,12 +49,18 @@ func countBetween(all []time.Duration, from, to time.Duration) (n int) {
 func (c comparison) lies(g groupPlan, o incidentOutcome, under forestall.Autonomy) (all []string) {
 	got, tolerance := o.got[g.ID], tolerancesOf(g.GroupSpec).tolerance
 	add := func(property string) { all = append(all, fmt.Sprintf("%s: %s under %s", property, g.ID, under)) }
-	// A request is lost once its client has given up, and the leader can report only what reaches it.
+	// A leader that reaches no host cannot tell that from the loss of all hosts.
+	if slices.Contains([]faultKind{networkStall, fleetContact, serverDiskStall}, c.in.fault) {
+		return nil
+	}
+	if c.in.fault == packetLoss && g.Listen == nil { // probes alone need that many samples of a random loss
+		tolerance = max(tolerance, 20*time.Second)
+	}
 	mostLost := func(from time.Duration) bool {
 		return 3*time.Duration(countBetween(got.failed, from, from+tolerance))*requestEvery > 2*tolerance
 	}
-	uninformed := slices.Contains([]faultKind{networkStall, fleetContact, serverDiskStall}, c.in.fault)
-	if i := slices.IndexFunc(got.failed, func(at time.Duration) bool { return mostLost(at) && mostLost(at+tolerance) }); i >= 0 && !uninformed {
+	if i := slices.IndexFunc(got.failed, func(at time.Duration) bool { return mostLost(at) && mostLost(at+tolerance) }); i >= 0 {
+		// A request is lost once its client has given up.
 		if due := got.failed[i] + 2*tolerance + clientTimeout; due < o.length && countBetween(got.alarmed, 0, due) == 0 {
 			add("outage not reported")
 		}

@@ -52,6 +52,7 @@ func freeAddress(t *testing.T) string {
 type cluster struct {
 	*localcluster.Cluster
 	t *testing.T
+	policy string
 	// cli wraps the CLI's execution, for a cluster in another network namespace.
 	cli func(func() error) error
 }
@@ -66,7 +67,7 @@ func startCluster(t *testing.T, cfg localcluster.Config) *cluster {
 	up, err := localcluster.Up(t.Context(), cfg)
 	t.Cleanup(up.Down)
 	check(t, err)
-	c := &cluster{up, t, func(run func() error) error { return run() }}
+	c := &cluster{up, t, "{autonomy: auto}", func(run func() error) error { return run() }}
 	t.Cleanup(func() {
 		if t.Failed() || *events {
 			t.Log(c.run("events"), c.run("group", "describe", group, "--verbose"))
@@ -84,12 +85,18 @@ func (c *cluster) run(args ...string) string {
 	return string(out)
 }
 
-// apply creates the group from the rest of a spec, and waits until it is protected.
-func (c *cluster) apply(spec string) {
+// create creates the group from the rest of a spec.
+func (c *cluster) create(spec string) {
 	c.t.Helper()
 	file := filepath.Join(c.Dir, "group.yaml")
-	check(c.t, os.WriteFile(file, []byte("schema: forestall.group/v1\nid: "+group+"\nhome: east\npolicy: {autonomy: auto}\n"+spec), 0o600))
+	check(c.t, os.WriteFile(file, []byte("schema: forestall.group/v1\nid: "+group+"\nhome: east\npolicy: "+c.policy+"\n"+spec), 0o600))
 	c.run("group", "apply", "-f", file, "--wait")
+}
+
+// apply is like create, and waits until the group is protected.
+func (c *cluster) apply(spec string) {
+	c.t.Helper()
+	c.create(spec)
 	c.untilProtected()
 	if strings.Contains(spec, "standby") { // without a drill, the guard drill-age would hide predictive moves
 		c.run("group", "drill", group, "--yes")

@@ -43,28 +43,6 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// fenceAgent is a script that implements the fence_* agent protocol. Its plug parameter is the
-// PID of a simulated host's init process, which exits only after every other process of that
-// host has, or a file with that PID. A power-on writes "self" to that file, and the test boots the host.
-const fenceAgent = `#!/bin/sh
-while IFS== read -r name value; do
-	case $name in action) action=$value ;; plug) plug=$value ;; esac
-done
-file=$plug
-[ ! -f "$plug" ] || plug=$(cat "$plug")
-if [ "$action" = off ]; then
-	kill -KILL "$plug"
-	while [ -e "/proc/$plug" ]; do sleep 0.1; done
-elif [ "$action" = on ]; then
-	echo self >"$file"
-elif [ -e "/proc/$plug" ]; then
-	echo "Status: ON"
-else
-	echo "Status: OFF"
-	exit 2
-fi
-`
-
 // site is three servers, the hypervisors h1 (east) and h2 (west), and the router edge.
 type site struct {
 	*testing.T
@@ -116,7 +94,7 @@ func newSite(t *testing.T) *site {
 	s.h1, s.h2 = s.lab.Hosts[0], s.lab.Hosts[1]
 
 	agent := filepath.Join(state, "fence_lab")
-	s.must(os.WriteFile(agent, []byte(fenceAgent), 0o700))
+	s.must(os.WriteFile(agent, []byte(libvirt.FenceAgent), 0o700))
 	fencing := "fencing:\n"
 	hosts := map[string]host{"edge": {ip: libvirt.Address}}
 	for _, h := range s.lab.Hosts {
@@ -242,16 +220,11 @@ func (s *site) expectDisk(want string) {
 	}
 }
 
-// unalignedMemory works around a bug in the software emulation of QEMU 7.2, which can
-// miss a guest's writes during a migration. It does not affect memory whose size is not a
-// multiple of 64 pages.
-const unalignedMemory = "-object memory-backend-ram,id=unaligned,size=196600k -machine memory-backend=unaligned -m size=196600k"
-
 // startDomain starts a VM on h1 with virt-install and the given options, and returns its boot
 // ID. A short run uses a minimal domain instead, which boots faster and needs fewer packages.
 func (s *site) startDomain(name, ip, pool string, options ...string) string {
 	if !testing.Short() || len(options) > 0 {
-		s.must(s.lab.Install(s.Context(), s.h1, name, ip, pool, append([]string{"--qemu-commandline=" + unalignedMemory}, options...)...))
+		s.must(s.lab.Install(s.Context(), s.h1, name, ip, pool, append([]string{"--qemu-commandline=" + libvirt.UnalignedMemory}, options...)...))
 		return s.bootID(ip)
 	}
 	return s.startMinimalDomain(name, ip, pool)
@@ -262,9 +235,7 @@ func (s *site) startMinimalDomain(name, ip, pool string, devices ...string) stri
 	c, err := virt.Dial(s.Context(), s.h1.URI)
 	s.must(err)
 	defer c.Close()
-	args := "<arg value='" + strings.ReplaceAll(unalignedMemory, " ", "'/><arg value='") + "'/>"
-	template := strings.Replace(s.lab.Template(ip), "</domain>", "<commandline xmlns='http://libvirt.org/schemas/domain/qemu/1.0'>"+args+"</commandline></domain>", 1)
-	d, err := c.Define(virt.Machine{Name: name, UUID: uuid.New(), Template: template, Image: s.lab.Image, Pool: pool})
+	d, err := c.Define(virt.Machine{Name: name, UUID: uuid.New(), Template: s.lab.MigratableTemplate(ip), Image: s.lab.Image, Pool: pool})
 	s.must(err)
 	for _, device := range devices {
 		s.must(c.DomainAttachDeviceFlags(d, device, 0))

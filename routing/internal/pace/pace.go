@@ -80,6 +80,7 @@ func Waits(target string) bool {
 type Table struct {
 	mu    sync.Mutex
 	kinds map[hash]*history
+	served bool // any request has been
 }
 
 type history struct {
@@ -122,6 +123,7 @@ func (t *Table) Served(k Kind, wait time.Duration, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	h := t.of(k.own)
+	t.served = true
 	if h.add(wait, now); h.samples == 1 && k.family != 0 {
 		t.of(k.family).add(wait, now)
 	}
@@ -140,6 +142,14 @@ func (h *history) add(wait time.Duration, now time.Time) {
 	}
 }
 
+// Familiar reports whether such a request has been served, or none at all.
+func (t *Table) Familiar(k Kind) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	own, family := t.kinds[k.own], t.kinds[k.family]
+	return !t.served || own != nil && own.samples > 0 || family != nil && family.samples >= firstSamples
+}
+
 // Held records that a working endpoint kept a request waiting until its client left, as with a long poll.
 func (t *Table) Held(k Kind) {
 	t.mu.Lock()
@@ -150,23 +160,31 @@ func (t *Table) Held(k Kind) {
 // Overdue reports whether a request has waited far longer than is usual. suspect decides for a kind about
 // which too little is known.
 func (t *Table) Overdue(k Kind, wait time.Duration, suspect bool) bool {
+	return t.beyond(usualShare, k, wait, suspect)
+}
+
+// Missed is like Overdue for a request whose client has given up. It compares with the median, because the late
+// responses that patient clients get during a fault do not make that wait acceptable.
+func (t *Table) Missed(k Kind, wait time.Duration, suspect bool) bool { return t.beyond(0.5, k, wait, suspect) }
+
+func (t *Table) beyond(share float64, k Kind, wait time.Duration, suspect bool) bool {
 	if wait < MinWait {
 		return false
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if family := t.kinds[k.family]; k.family != 0 && family != nil && family.samples >= firstSamples { // the last segment has many values, so it is an ID
-		suspect = family.exceeds(wait)
+		suspect = family.exceeds(share, wait)
 	}
 	h := t.kinds[k.own]
 	if h == nil {
 		return suspect
 	}
-	return h.exceeds(wait) && (h.samples >= minSamples || suspect && !h.held)
+	return h.exceeds(share, wait) && (h.samples >= minSamples || suspect && !h.held)
 }
 
-func (h *history) exceeds(wait time.Duration) bool {
-	usual := h.waits.Quantile(usualShare)
+func (h *history) exceeds(share float64, wait time.Duration) bool {
+	usual := h.waits.Quantile(share)
 	unbounded := usual >= forestall.LatencyBound(len(h.waits)-2)
 	return !unbounded && wait > overdueFactor*usual
 }

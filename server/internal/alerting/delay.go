@@ -46,6 +46,39 @@ func sustained(current []forestall.Alert, since map[string]time.Time, now time.T
 	return out, still
 }
 
+// resolveAfter is how long the condition of an outage's alert must be absent for the alert to end. A relapse, as
+// after a move that did not help, belongs to the same incident.
+const resolveAfter = 10 * time.Second
+
+// outages holds the firing alerts that resolveAfter applies to, by key.
+type outages map[string]outage
+
+type outage struct {
+	alert  forestall.Alert
+	heldAt time.Time
+}
+
+// extend adds to firing the alerts whose conditions have only just ended. held has the keys of the current conditions.
+func (o outages) extend(firing []forestall.Alert, held map[string]time.Time, now time.Time) []forestall.Alert {
+	for _, a := range firing {
+		if a.Name == GroupDown || a.Name == writesWait {
+			o[a.Key()] = outage{a, now}
+		}
+	}
+	for key, last := range o {
+		switch _, holds := held[key]; {
+		case last.heldAt.Equal(now):
+		case holds:
+			o[key], firing = outage{last.alert, now}, append(firing, last.alert)
+		case now.Sub(last.heldAt) < resolveAfter:
+			firing = append(firing, last.alert)
+		default:
+			delete(o, key)
+		}
+	}
+	return firing
+}
+
 // continueFiring marks the alerts that an earlier leader raised as having lasted long enough.
 func continueFiring(since map[string]time.Time, kept []forestall.Alert) map[string]time.Time {
 	if since == nil {

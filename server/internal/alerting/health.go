@@ -3,7 +3,6 @@ package alerting
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/forestall/forestall/api/forestall"
@@ -14,42 +13,15 @@ import (
 const (
 	instanceUnhealthy = "InstanceUnhealthy"
 	probeInconclusive = "ProbeInconclusive"
-)
 
-// trouble returns what is wrong with the active instance r, or "". down is true if it does not serve its
-// clients. An instance without observations is unknown, which raises another alert (safety rule 7).
-func (in ruleInput) trouble(r *forestall.Resource) (why string, down bool) {
-	seen := in.view.Seen[r.ID]
-	is := facts.ConditionOf(r, false, &seen, in.now)
-	worksLocally := is.Reach == facts.PartlyReachable || seen.Commits && !slices.Contains(seen.FailingFrom, r.Node)
-	probe := cmp.Or(seen.FailureWhy, "its probes fail")
-	switch {
-	case is.Impaired && seen.Fault != "":
-		return fmt.Sprintf("%s cannot store writes: %s", r.ID, seen.FaultWhy), true
-	case is.Reach == facts.Isolated, seen.Unreachable && worksLocally:
-		return fmt.Sprintf("%s works on its own host, but is unreachable from other hosts; check the network and firewall of %s", r.ID, r.Node), true
-	case r.Health == forestall.HealthFailed:
-		return fmt.Sprintf("%s failed: %s", r.ID, r.Reason), true
-	case seen.Rejecting:
-		return fmt.Sprintf("%s returns only server errors to its clients; check its log and its dependencies", r.ID), true
-	case is.Impaired:
-		return fmt.Sprintf("%s serves its clients, but fails a check (%s)", r.ID, probe), false
-	case is.Reach == facts.Overloaded:
-		return fmt.Sprintf("%s completes work, but its probes fail (%s); check its load, connection limit and dependencies", r.ID, probe), false
-	case is.Failing() && seen.Busy:
-		return fmt.Sprintf("%s runs but does not respond; it may be busy with a slow command or request", r.ID), in.now.Sub(seen.SilentSince) >= repairGrace
-	case is.Failing():
-		return fmt.Sprintf("all probes of %s fail (%s)", r.ID, cmp.Or(seen.FailureWhy, "no response")), true
-	case seen.Unreachable:
-		return fmt.Sprintf("%s is unreachable from other hosts; check that %s runs, and its network and firewall", r.ID, r.Node), true
-	}
-	return "", false
-}
+	// relapseAbove is the recently lost share, in percent, above which GroupDown does not end.
+	relapseAbove = 20
+)
 
 // healthAlerts returns GroupDown or the lesser troubles of g's active instances, and the probes that cannot run.
 // It ignores the autonomy, because an operator needs these alerts most when automation may not repair the group.
 func (in ruleInput) healthAlerts(g forestall.Group) (out []forestall.Alert) {
-	if g.Deleting || g.Spec.Stopped() {
+	if g.Deleting {
 		return nil
 	}
 	add := func(name, severity, summary string) {
@@ -58,7 +30,7 @@ func (in ruleInput) healthAlerts(g forestall.Group) (out []forestall.Alert) {
 	var troubles, blind []string
 	served := false
 	for _, r := range in.state.ResourcesOf(g.Spec.ID) {
-		if _, held := in.state.HoldAt(in.now, forestall.Maintenance, g.Spec.ID, r.ID); held || in.justRestarting(g, r.ID) {
+		if _, held := in.state.HoldAt(in.now, forestall.Maintenance, g.Spec.ID, r.ID); held || in.justRestarting(g, r.ID) || in.stoppedOnPurpose(g, &r) {
 			served = served || r.IsActive()
 			continue
 		}
@@ -68,8 +40,10 @@ func (in ruleInput) healthAlerts(g forestall.Group) (out []forestall.Alert) {
 		}
 		served = served || seen.StandsIn
 		if awaitsStart := r.Stopped && in.beingRestored(g); r.IsActive() && !awaitsStart {
-			why, down := in.trouble(&r)
-			if served = served || !down; why != "" {
+			serves, why := facts.Serves(&r, &seen, in.now)
+			// An incident lasts until the instance has served for a while.
+			serves = serves && (seen.Service.Lost < relapseAbove || !in.isFiring(GroupDown, g))
+			if served = served || serves; why != "" {
 				troubles = append(troubles, why)
 			}
 		}
@@ -87,6 +61,12 @@ func (in ruleInput) healthAlerts(g forestall.Group) (out []forestall.Alert) {
 	return out
 }
 
+// stoppedOnPurpose reports whether r has stopped as its spec asks, or is being stopped.
+func (in ruleInput) stoppedOnPurpose(g forestall.Group, r *forestall.Resource) bool {
+	op, _ := in.running(g)
+	return g.Spec.Stopped() && (r.Stopped || !r.IsActive() || op.Source == r.ID || in.view.Seen[r.ID].Running == "no")
+}
+
 // justRestarting reports whether a rolling restart has only just taken the resource out of service.
 func (in ruleInput) justRestarting(g forestall.Group, id forestall.ResourceID) bool {
 	op, _ := in.running(g)
@@ -96,7 +76,7 @@ func (in ruleInput) justRestarting(g forestall.Group, id forestall.ResourceID) b
 // withoutInstance describes a group that has no active instance. It returns "" if none is expected.
 func withoutInstance(g forestall.Group) string {
 	switch {
-	case g.Recovery != nil: // the state may lack instances that run
+	case g.Spec.Stopped(), g.Recovery != nil: // the state may lack instances that run
 		return ""
 	case len(g.Route.Endpoints) > 0:
 		return "it has no active instance"

@@ -63,6 +63,7 @@ type Monitor struct {
 	notifier     *notifier
 	clear        clearGroups
 	surveyed     surveyResult
+	outages outages
 	pendingSince map[string]time.Time // since when each alert's condition has held, by key
 	results      chan scanResult      // the latest result that has not been committed
 }
@@ -70,7 +71,7 @@ type Monitor struct {
 // NewMonitor returns the monitor of a new leadership.
 func NewMonitor(cfg Config) *Monitor {
 	return &Monitor{
-		cfg: cfg, results: make(chan scanResult, 1),
+		cfg: cfg, outages: outages{}, results: make(chan scanResult, 1),
 		notifier: newNotifier(cfg.Cluster, cfg.Receivers, cfg.Client, cfg.Metrics.alerts, cfg.Metrics.webhooks, cfg.Log),
 	}
 }
@@ -142,6 +143,7 @@ func (m *Monitor) scan(now time.Time) {
 		m.pendingSince = continueFiring(m.pendingSince, s.Alerts())
 	}
 	current, m.pendingSince = sustained(slices.Concat(current, servers.Alerts, m.cfg.Forecasts.Update(now)), m.pendingSince, now, m.cfg.Forecasts.Wait)
+	current = m.outages.extend(current, m.pendingSince, now)
 	settled := time.Since(m.cfg.Since) >= resolveDelay
 	current = append(current, m.surveyed.alerts(s)...)
 	current = append(current, m.cfg.Capacity()...)

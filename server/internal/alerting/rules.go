@@ -159,7 +159,8 @@ func needsAttention(k forestall.OperationKind) bool {
 const repairGrace = 10 * time.Second
 
 // beingRestored reports whether an operation is about to give g an active instance. That is
-// either its first placement, before it has any clients, or a repair that started recently.
+// either its first placement, before it has any clients, or a repair that started recently and
+// keeps the outage below twice the tolerance.
 func (in ruleInput) beingRestored(g forestall.Group) bool {
 	op, ok := in.running(g)
 	switch {
@@ -170,7 +171,9 @@ func (in ruleInput) beingRestored(g forestall.Group) bool {
 	case op.Kind == forestall.PreProvision:
 		return len(g.Route.Endpoints) == 0
 	}
-	return (op.Kind == forestall.Restart || isMove(op.Kind)) && in.now.Sub(op.CreatedAt) < repairGrace
+	lost := in.view.Seen[op.Source].Service.Since
+	overdue := !lost.IsZero() && in.now.Sub(lost) >= 2*g.Spec.Tolerance()-minDuration(GroupDown)
+	return (op.Kind == forestall.Restart || isMove(op.Kind)) && in.now.Sub(op.CreatedAt) < repairGrace && !overdue
 }
 
 // isMove reports whether k makes another instance the active one.

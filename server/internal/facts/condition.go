@@ -20,6 +20,9 @@ type Condition struct {
 	// Impaired is true if it still responds, but has a fault that clients or a declared check already
 	// notice. A switchover can replace it without loss.
 	Impaired bool
+	// Losing is true for an active instance that completes some work or passes some probes, but whose
+	// repair is due; see Service. Stuck is true if a restart could be that repair.
+	Losing, Stuck bool
 
 	Process     Process
 	Reach       Reach
@@ -80,7 +83,9 @@ func ConditionOf(r *forestall.Resource, holdsData bool, seen *Observation, now t
 		c.Replication, c.Behind, c.RolledBack = replicationOf(seen), seen.Behind, seen.RolledBack
 	}
 	erring := c.Reach == Overloaded && !seen.ErrorsSince.IsZero() && now.Sub(seen.ErrorsSince) >= ConfirmFor
-	c.Impaired = c.Runs() && c.Reach <= Overloaded && (seen.Fault != "" || erring)
+	c.Losing = r.IsActive() && !c.Down() && c.Reach <= Overloaded && !seen.Service.DueSince.IsZero()
+	c.Stuck = c.Losing && seen.Service.Cause == ByInstance && (seen.Service.Constant || seen.Service.Compared) && seen.Fault == ""
+	c.Impaired = c.Runs() && c.Reach <= Overloaded && (seen.Fault != "" || erring || c.Losing)
 	if !seen.Silent {
 		c.Paused = seen.Paused
 	}
@@ -169,9 +174,9 @@ func (c Condition) Down() bool { return c.Process == Exited || c.Process == Read
 // Failing reports whether the probes fail on every node, or the resource is isolated.
 func (c Condition) Failing() bool { return c.Reach >= Overloaded }
 
-// Hangs reports whether the resource has not stopped, but shows no sign of working although its
+// Hangs reports whether the resource has not stopped, but does not serve although its
 // agent reports.
-func (c Condition) Hangs() bool { return c.Reach == Unresponsive && !c.Silent && !c.Down() }
+func (c Condition) Hangs() bool { return (c.Reach == Unresponsive || c.Stuck) && !c.Silent && !c.Down() }
 
 // Copy is a resource of a group with its condition. Resource is nil if there is no such resource.
 type Copy struct {

@@ -43,7 +43,11 @@ type Observation struct {
 	JustRecovered bool `json:"just_recovered,omitempty"`
 	// Serving is true if it shows signs of life although probes fail.
 	Serving bool `json:"serving,omitempty"`
-	// Rejecting is true if all recent requests of its clients got an HTTP server error.
+	// Service is what its clients have lost.
+	Service Service `json:"service,omitzero"`
+	// ClientsServed is true if the routers' clients get their responses, despite a current or recent fault.
+	ClientsServed bool `json:"clients_served,omitempty"`
+	// Rejecting is true if it returns server errors for requests of a kind that it has never served.
 	Rejecting bool `json:"rejecting,omitempty"`
 	// StandsIn is true for a standby that has recently served diverted requests.
 	StandsIn bool `json:"stands_in,omitempty"`

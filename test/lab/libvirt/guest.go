@@ -110,3 +110,14 @@ func request(ctx context.Context, method, url, body string) (string, error) {
 	}
 	return strings.TrimSpace(string(out)), errors.Join(err, resp.Body.Close())
 }
+
+// UnalignedMemory works around a bug in the software emulation of QEMU 7.2, which can
+// miss a guest's writes during a migration. It does not affect memory whose size is not a
+// multiple of 64 pages.
+const UnalignedMemory = "-object memory-backend-ram,id=unaligned,size=196600k -machine memory-backend=unaligned -m size=196600k"
+
+// MigratableTemplate is like Template, with UnalignedMemory.
+func (l *Lab) MigratableTemplate(ip string) string {
+	args := "<arg value='" + strings.ReplaceAll(UnalignedMemory, " ", "'/><arg value='") + "'/>"
+	return strings.Replace(l.Template(ip), "</domain>", "<commandline xmlns='http://libvirt.org/schemas/domain/qemu/1.0'>"+args+"</commandline></domain>", 1)
+}

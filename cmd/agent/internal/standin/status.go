@@ -112,6 +112,7 @@ func add(sum *forestall.EndpointStatus, e forestall.EndpointStatus) {
 	sum.Open, sum.Advancing, sum.Stalled, sum.Cut = sum.Open+e.Open, sum.Advancing+e.Advancing, sum.Stalled+e.Stalled, sum.Cut+e.Cut
 	sum.Total, sum.Served, sum.Rejected, sum.Bytes = sum.Total+e.Total, sum.Served+e.Served, sum.Rejected+e.Rejected, sum.Bytes+e.Bytes
 	sum.Errors, sum.Failed, sum.Unanswered, sum.Abandoned = sum.Errors+e.Errors, sum.Failed+e.Failed, sum.Unanswered+e.Unanswered, sum.Abandoned+e.Abandoned
+	sum.Unfamiliar += e.Unfamiliar
 	if sum.LongestWait = max(sum.LongestWait, e.LongestWait); e.Copies != nil {
 		sum.Copies = e.Copies
 	}

@@ -255,7 +255,7 @@ func (c *Totals) GroupSnapshot(g forestall.Group, more ...forestall.EnvironmentI
 		in.Status.RollsOut = !assumed && c.State.Has(fsm.GroupRollouts) && g.Spec.RollsOutChanges()
 		in.Status.Adjusts = in.Status.RollsOut && c.State.Has(fsm.DeclaredInstances)
 	}
-	in.Status.EarlyDefaults = g.KeepsEarlyDefaults()
+	in.Status.EarlyDefaults, in.Status.RestartsCrashes = g.KeepsEarlyDefaults(), g.RestartsCrashes()
 	in.Status.FreshStart, in.Status.Worker = fsm.FreshStart(g.Spec), g.Spec.IsWorker()
 	in.Status.PrimaryOutdated = facts.RecordOf(c.State, g).PrimaryOutdated
 	if g.Recovery != nil {
@@ -325,6 +325,7 @@ func (c *Totals) member(r forestall.Resource) situation.Member {
 	if s, ok := c.View.Seen[r.ID]; ok {
 		s.At, s.ReadyAt, s.FailingSince = encodable(s.At), encodable(s.ReadyAt), encodable(s.FailingSince)
 		s.ErrorsSince, s.SilentSince = encodable(s.ErrorsSince), encodable(s.SilentSince)
+		s.Service.Since, s.Service.DueSince = encodable(s.Service.Since), encodable(s.Service.DueSince)
 		m.Seen = &s
 	}
 	return m

@@ -177,6 +177,9 @@ func Retry(k *situation.Group, p situation.Proposal) forestall.Guard {
 	if p.Kind == forestall.Failover || p.Kind == forestall.Restart || upkeep && k.Failed() { // the group is down meanwhile
 		full = situation.OutageDelayMax
 	}
+	if p.Repair && k.Condition(p.Source).Losing {
+		wait, full = situation.RetryAfter, situation.OutageDelayMax
+	}
 	wait = min(wait<<min(a.Failures-1, 10), max(full, wait))
 	if p.Kind == forestall.PreProvision && k.CommitsBlocked() { // the delay grows only when a new copy on that node has failed too
 		wait = min(situation.RetryAfter<<min(max(k.FailuresOnNodeOf(p)-situation.RejoinTries, 0), 10), situation.OutageDelayMax)
@@ -272,6 +275,8 @@ func StillFailing(k *situation.Group, p situation.Proposal) forestall.Guard {
 		value = "it does not accept writes after its restart"
 	case is.Process == facts.Exited:
 		value = "all its processes have exited"
+	case is.Losing:
+		value = "it " + m.Seen.Service.Describe()
 	case is.Reach == facts.Reachable, is.Reach == facts.PartlyReachable:
 		value, ok = "probes pass from "+facts.Names(m.Seen.PassingFrom), false
 	case is.Process == facts.ReadOnly:

@@ -72,6 +72,11 @@ func assessGroup(s fsm.State, v situation.View, g *forestall.Group, op *forestal
 		a.neededForFailover = !writing && r.Role == forestall.RoleStandby && mayBecomeWriter(s, &a)
 		all = append(all, a)
 	}
+	for i := range all {
+		if all[i].IsActive() && all[i].Health != forestall.Healthy {
+			all[i].ladder = ladderOf(g, &spec, op, all)
+		}
+	}
 	return all
 }
 
@@ -115,6 +120,7 @@ type assessment struct {
 	now               time.Time
 
 	holdsData bool // its group is a replicated database
+	ladder // set for an active instance that is not healthy
 }
 
 // newAssessment returns the inputs for r. spec must have its defaults.
@@ -202,7 +208,7 @@ func (p *assessment) suspect() bool {
 // cleared reports whether the resource has fresh reports, has not exited, fails no probe, and
 // has scored below the clear threshold for the hold-down.
 func (p *assessment) cleared() bool {
-	return p.scored() && p.is().Observed && !p.exited() && !p.notWriting() && p.is().Reach <= facts.Reachable && !p.is().Impaired && situation.BelowClear(p.score, p.policy)
+	return p.scored() && p.is().Observed && !p.exited() && !p.notWriting() && p.is().Reach <= facts.Reachable && !p.is().Impaired && !p.is().Losing && situation.BelowClear(p.score, p.policy)
 }
 
 // holdDown returns the time until which a recovered resource is not eligible as a destination.

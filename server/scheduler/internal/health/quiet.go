@@ -65,6 +65,6 @@ func OnlyLate(s fsm.State, v situation.View, g forestall.Group, now time.Time) (
 }
 
 func showsFault(r forestall.Resource, score situation.Score, seen situation.Observation, threshold int) bool {
-	return len(seen.FailingFrom) > 0 || seen.Unreachable || seen.Rejecting || seen.Fault != "" || seen.Glass != "" || seen.Avoided > 0 ||
+	return seen.ShowsFault() || seen.Glass != "" || seen.Avoided > 0 ||
 		score.Hard || score.Permille >= threshold || r.Role == forestall.RoleWriter && seen.ReadOnly
 }

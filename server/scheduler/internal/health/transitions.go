@@ -47,6 +47,8 @@ func (p *assessment) failure() (t fsm.Transition) {
 		observers := append(slices.Compact(slices.Sorted(slices.Values(p.seen.FailingFrom))), p.seen.Confirmed...)
 		t = p.to(fsm.TriggerFail, forestall.HealthFailed, "failing for %s, observed by %s%s", p.now.Sub(p.seen.FailingSince).Round(100*time.Millisecond), facts.Names(observers), situation.Because(p.seen.FailureWhy))
 		t.Observers = observers
+	case p.Health != forestall.Healthy && p.escalation() != "":
+		t = p.escalate(p.escalation())
 	case p.IsActive() && p.Phase == forestall.Fencing && p.Health == forestall.Unknown && p.notReporting():
 		// A primary that is being stopped is not probed, so probe failures cannot mark it as failed.
 		t = p.to(fsm.TriggerFail, forestall.HealthFailed, "its node stopped reporting while it was being stopped")
@@ -85,6 +87,8 @@ func (p *assessment) degradation() (t fsm.Transition) {
 	case p.inMaintenance:
 	case p.is().Impaired && p.seen.Fault != "":
 		t = p.to(fsm.TriggerDegrade, forestall.HealthDegraded, "it cannot store writes%s", situation.Because(p.seen.FaultWhy))
+	case p.is().Losing:
+		t = p.to(fsm.TriggerDegrade, forestall.HealthDegraded, "it %s", p.seen.Service.Describe())
 	case p.probesFailing():
 		t = p.to(fsm.TriggerDegrade, forestall.HealthDegraded, "probes fail from %s%s", facts.Names(p.seen.FailingFrom), p.livenessNote())
 	case p.Claim == "" && p.holdsData && p.notWriting() && p.leaderWarmedUp() && p.now.Sub(situation.Later(p.seen.ReadyAt, p.PhaseSince)) > 2*facts.EvidenceTTL:
@@ -104,7 +108,7 @@ func (p *assessment) afterFailure() (t fsm.Transition) {
 	switch {
 	case p.succeedsPrimary() && p.seen.At.After(p.HealthSince):
 		t = p.to(fsm.TriggerRecover, forestall.HealthDegraded, "running again, and needed because the primary is down")
-	case p.Claim != "", !p.is().Runs(), p.now.Sub(p.HealthSince) < p.settling():
+	case p.Claim != "", !p.is().Runs(), p.now.Sub(p.HealthSince) < p.settling(), p.escalation() != "":
 	case p.cleared():
 		t = p.to(fsm.TriggerRecover, forestall.Healthy, "running again, score %s", situation.Percent(p.score.Permille))
 		t.HoldDown = p.holdDown()
@@ -139,7 +143,7 @@ func (p *assessment) afterSilence() (t fsm.Transition) {
 		return p.to(fsm.TriggerRecover, forestall.Healthy, "reporting again")
 	case !p.scored(), !p.is().Observed, p.exited(), p.notWriting() && p.now.Sub(p.HealthSince) <= facts.EvidenceTTL:
 		return t
-	case p.probesFailing(), p.suspect(), p.notWriting(), p.score.WasDegraded && !situation.BelowClear(p.score, p.policy):
+	case p.probesFailing(), p.is().Losing, p.suspect(), p.notWriting(), p.score.WasDegraded && !situation.BelowClear(p.score, p.policy):
 		t = p.to(fsm.TriggerRecover, forestall.HealthDegraded, "reporting again but unhealthy, score %s", situation.Percent(p.score.Permille))
 	default:
 		t = p.to(fsm.TriggerRecover, forestall.Healthy, "reporting again, score %s", situation.Percent(p.score.Permille))

@@ -21,11 +21,17 @@ func restartDue(k *situation.Group) bool {
 	}
 	m := k.Source
 	if k.Condition(m).Down() {
-		return prefersRestart(k) || k.In.Now.Sub(m.RestartedAt) >= restartDelay(k) && (HasBestCopy(k) || k.Reporting(m) && irreplaceable(k))
+		return prefersRestart(k) || k.In.Now.Sub(m.RestartedAt) >= restartDelay(k) && (HasBestCopy(k) || k.Reporting(m) && (irreplaceable(k) || onlyRestarts(k)))
 	}
 	waited := k.In.Now.Sub(situation.Later(m.HealthSince, m.RestartedAt)) >= restartDelay(k) &&
 		k.In.Now.Sub(k.FutileFailovers(m).EndedAt) >= situation.HangDelayFirst
 	return hung(k) && !k.Finishing(m) && waited && irreplaceable(k)
+}
+
+// onlyRestarts reports whether a crash is restarted by default, while its failover would wait for an operator.
+func onlyRestarts(k *situation.Group) bool {
+	return k.In.Status.RestartsCrashes && k.Exited(k.Source) && k.Policy.OnFailure.Action == "restart" &&
+		k.Autonomy(situation.Proposal{Kind: forestall.Failover}) == forestall.Recommend
 }
 
 func restart(k *situation.Group) situation.Proposal {
@@ -115,7 +121,9 @@ func restartDelay(k *situation.Group) time.Duration {
 		return min(situation.RetryAfter<<min(max(n-k.Policy.OnFailure.Restarts, 0), 10), situation.OutageDelayMax)
 	case k.Can.HoldsData:
 		return situation.DatabaseHungFor
-	case k.Source.RestartedAt.Before(k.Source.HealthSince) && !slices.ContainsFunc(slices.Concat(k.Standbys, k.Unready, k.FailedStandbys), k.FailsAlike):
+	case slices.ContainsFunc(slices.Concat(k.Active, k.Standbys, k.Unready, k.FailedStandbys), func(m *situation.Member) bool { return m != k.Source && k.FailsAlike(m) }):
+		return min(situation.DependencyWait<<min(n, 10), situation.HangDelayMax)
+	case k.Source.RestartedAt.Before(k.Source.HealthSince):
 		return min(situation.HungFor<<min(max(n-k.Policy.OnFailure.Restarts, 0), 10), situation.HangDelayMax)
 	}
 	return min(situation.HangDelayFirst<<min(max(n-1, 0), 10), situation.HangDelayMax)

@@ -63,7 +63,8 @@ const (
 //
 //   - Its active instance has failed. Either its processes have exited, or policy.on_failure.observers
 //     (2) see its probes fail without a sign of life: with definite errors for 3 s, or with timeouts for
-//     policy.on_failure.grace. See facts.FailureConfirmed.
+//     policy.on_failure.grace. See facts.FailureConfirmed. Or it loses too many requests, and no
+//     switchover has ended that in time (health/ladder.go).
 //   - It is not restarted instead (failed-restart). On a working host, a crashed instance is first
 //     restarted policy.on_failure.restarts (2) times per cool-down, unless one restart fails or
 //     policy.on_failure.action is move. Restarts continue if every standby would lose too much.
@@ -101,6 +102,7 @@ var table = []rule{
 	{fsm.ClassLostStorage, vms, yields, vm.LostStorage, vm.RestartWithStorage, "Restarts a failed VM on a host that can use its disks, if its own host has been unable to for the tolerance."},
 	{vm.ClassPaused, vms, yields, vm.FailedWhilePaused, vm.ResumePaused, "Resumes a VM that an I/O error has paused. Leaves any other paused VM alone."},
 	{"unreachable", vms, yields, vm.Unreachable, vm.Reconnect, "Live-migrates a running VM that no other node reaches, if another host has a better uplink."},
+	{fsm.ClassImpaired, vms, yields, vm.LosesService, vm.LeaveHost, "Live-migrates a VM that keeps losing requests, unless its guest is the cause."},
 	{"failed-relocate", vms, yields, vm.NeedsRelocation, vm.RestartElsewhere, "Fences a failed VM and starts it on another node."},
 	{vm.ClassReset, vms, stops, vm.Resettable, vm.ResetGuest, "Resets a hung guest after `libvirt.reset_after`."},
 	{"failed-guest", vms, stops, vm.GuestFailed, vm.AwaitGuest, "Waits for a failed guest whose VM still runs, because it may be rebooting."},
@@ -121,7 +123,7 @@ var table = []rule{
 	{"no-carrier", every, stops, withoutInstance, recoverGroup, "Activates or provisions a standby if the group has no active instance."},
 	{"failed-restart", managed, yields, restartDue, restart, "Restarts a failed instance in place if `policy.on_failure` prefers that, or if nothing can replace it. Kills a hung one first (`failed-hung`)."},
 	{"failed-move", every, stops, hasSuccessor, failover, "Fails over to the best standby."},
-	{fsm.ClassImpaired, every &^ vms, yields, (*situation.Group).Impaired, leaveImpaired, "Switches over from an instance that responds, but rejects writes or fails a check. The limits for predictions do not apply."},
+	{fsm.ClassImpaired, every, yields, (*situation.Group).Impaired, leaveImpaired, "Switches over from an instance that responds, but loses requests, rejects writes or fails a check. The limits for predictions do not apply."},
 	{"quarantine-full", created, yields, unlessMoveDue(exists(overflow)), trimQuarantine, "Removes the oldest quarantined resource if there are too many."},
 	{"unlisted", listed, yields, unlessMoveDue(exists(unlisted)), removeUnlisted, "Removes an inactive member that the spec no longer lists."},
 	{"failed-no-standby", every, stops, (*situation.Group).Failed, replace, "Provisions a replacement for a failed instance, or explains why there can be none."},

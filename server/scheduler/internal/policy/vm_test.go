@@ -135,7 +135,7 @@ func TestVMDecisions(t *testing.T) {
 		"lost uplink, maintenance":      {[]edit{single, isolated, maintenance, uplinks("down", "works", time.Minute)}, "", "hold"},
 		"lost uplink, no host address":  {[]edit{single, hung, reset, uplinks("silent", "works", time.Minute)}, forestall.Migrate, ""},
 		"lost switch, no host address":  {[]edit{single, hung, reset, uplinks("silent", "silent", time.Hour)}, "", ""},
-		"hung libvirtd":                 {[]edit{single, hung, fence, reset, func(in *situation.Snapshot) { in.Members[0].Seen.Running = "unknown" }}, "", ""},
+		"hung libvirtd":                 {[]edit{single, hung, fence, reset, func(in *situation.Snapshot) { in.Members[0].Seen.Running = "unknown" }}, forestall.Failover, ""},
 		"lost storage":                  {[]edit{single, full, resumed, storage("broken", "works", time.Minute)}, forestall.Failover, ""},
 		"lost storage, hung guest":      {[]edit{single, hung, storage("broken", "works", time.Minute)}, forestall.Failover, ""},
 		"lost storage, not yet resumed": {[]edit{single, full, storage("broken", "works", time.Minute)}, forestall.Restart, ""},

@@ -28,6 +28,8 @@ func (k *Group) Autonomy(p Proposal) forestall.Autonomy {
 	switch {
 	case ok && special != "":
 		a = special
+	case p.Kind == forestall.Restart && k.In.Status.RestartsCrashes && k.Exited(k.Source):
+		return forestall.Auto
 	case p.Kind == forestall.Drill && a == forestall.Approve: // a drill changes nothing that needs an operator's review
 		return forestall.Auto
 	}

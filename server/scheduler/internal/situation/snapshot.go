@@ -123,7 +123,7 @@ type Request struct {
 
 // Version identifies this planner. A stored decision can be re-run only by the version
 // that made it, so raise it with every change that can alter a decision or its text.
-const Version = "plan/26"
+const Version = "plan/27"
 
 // Snapshot is the planner's complete input for one group. It contains only integers,
 // strings, UTC times and the decimals of the spec as written, so its JSON encoding is
@@ -167,6 +167,7 @@ type Status struct {
 	Operation     *RunningOperation    `json:"operation,omitempty"`
 	FreshStart    bool                 `json:"fresh_start,omitempty"`    // see fsm.FreshStart
 	EarlyDefaults bool                 `json:"early_defaults,omitempty"` // see forestall.Group.KeepsEarlyDefaults
+	RestartsCrashes bool `json:"restarts_crashes,omitempty"` // see forestall.Group.RestartsCrashes
 	Routed        bool                 `json:"routed"`                   // the group has had an active instance
 	MovedAt       time.Time            `json:"moved_at,omitzero"`
 	CoolDownUntil time.Time            `json:"cool_down_until,omitzero"`

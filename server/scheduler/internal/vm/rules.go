@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/forestall/forestall/api/forestall"
+"github.com/forestall/forestall/server/internal/facts"
 	"github.com/forestall/forestall/server/scheduler/internal/guards"
 	"github.com/forestall/forestall/server/scheduler/internal/placement"
 	"github.com/forestall/forestall/server/scheduler/internal/situation"
@@ -48,6 +49,9 @@ func NeedsRelocation(k *situation.Group) bool {
 		// Prefer a new instance for interchangeable VMs, because that does not require powering
 		// off the host.
 		return !k.Stateless() || placement.Replacement(k, k.StandbyRules()).Node == ""
+	}
+	if is := k.Condition(m); is.Process == facts.ProcessUnknown && is.Reach == facts.Unresponsive { // its host can neither show nor restart it
+		return true
 	}
 	return k.Exited(m) && (f.Action == "move" || m.Restarts >= f.Restarts || k.Attempt(forestall.Restart).Failures > 0 ||
 		slices.Contains(k.Attempt(forestall.Failover).Nodes, m.Node)) // it did not start after its failover

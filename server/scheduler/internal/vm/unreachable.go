@@ -30,9 +30,26 @@ func Unreachable(k *situation.Group) bool {
 	return is.Reach == facts.Isolated || own.Uplink == forestall.UplinkDown || own.Uplink == forestall.UplinkSilent && own.ReachesGuest
 }
 
+// LosesService reports whether a VM can be reached now, but its link or repeated stalls cost its clients too much.
+// A constant loss at a guest that passes its probes would move with it.
+func LosesService(k *situation.Group) bool {
+	is := k.Condition(k.Source)
+	return is.Losing && !is.Stuck && is.Runs() && k.Reporting(k.Source) && reached(k.Source) && len(k.Standbys) == 0
+}
+
+// LeaveHost live-migrates a VM for which LosesService holds, unless the loss has followed its last move.
+func LeaveHost(k *situation.Group) situation.Proposal {
+	m := k.Source
+	p := situation.Proposal{Act: true, Repair: true, Kind: forestall.Migrate, Source: m, Place: placement.VM(k, forestall.Migrate, m, "", ""), Why: k.Failure()}
+	if m.Seen.Service.Since.Sub(k.In.Status.MovedAt) < situation.SettleTime(k.Policy) {
+		p.Act, p.Why = false, p.Why+"; that began right after the last move, so another would not help"
+	}
+	return p
+}
+
 // reached reports whether the probes of m pass on another node.
 func reached(m *situation.Member) bool {
-	return m.Seen != nil && slices.ContainsFunc(m.Seen.PassingFrom, func(n forestall.NodeID) bool { return n != m.Node })
+	return m.Seen.ReachedFromOthers(m.Node)
 }
 
 // betterUplink reports whether a VM would be better connected on another host. A host that reaches the

@@ -1,0 +1,142 @@
+package evidence
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/server/internal/facts"
+	"github.com/forestall/forestall/server/internal/served"
+	"github.com/forestall/forestall/server/scheduler"
+)
+
+const (
+	// A trial begins after trialAfter of lost service. It lasts for trialFor, and until the instance would have
+	// lost trialLosses of its requests. It is repeated after dropAfter.
+	trialAfter, trialFor, trialLosses = 2 * time.Second, 3 * time.Second, 4
+	// sharedAtMost is how long a loss that has followed the workload rules out another repair.
+	sharedAtMost = time.Hour
+	// longestTransfer is how long a response that advances may block all other requests.
+	longestTransfer = 5 * time.Minute
+)
+
+// trial diverts the requests of an instance to other members, for comparison.
+type trial struct {
+	began, ended time.Time
+	done, lost   int // the totals of the other members when it began
+	passed       bool
+}
+
+func (t *trial) diverts() bool { return !t.began.IsZero() && t.ended.IsZero() }
+
+// pending reports whether the instance's first requests after the trial are still awaited.
+func (t *trial) pending(now time.Time) bool { return !t.began.IsZero() && now.Sub(t.began) < 2*dropAfter }
+
+// attribute returns the cause of the service that r is losing, and whether a comparison has shown it.
+func (s *Store) attribute(g *group, id forestall.ResourceID, r *resource, seen *scheduler.Observation, now time.Time) (_ facts.Culprit, compared bool) {
+	m, c := &r.service, &r.clients
+	recent := func(t time.Time) bool { return now.Sub(t) < served.Calm(m.Tolerance) }
+	shared := s.othersLose(g, id, r, now)
+	switch {
+	case recent(m.linkAt):
+		m.trial = trial{}
+		return facts.ByLink, false
+	case c.requests.Overloaded(now):
+		m.trial = trial{}
+		return facts.ByLoad, false
+	}
+	compared = s.compare(g, r, now)
+	switch {
+	case s.blockedByRequest(g, id, r, now):
+		return facts.ByRequest, compared
+	case compared:
+		return facts.ByInstance, true
+	case shared, !m.trial.ended.IsZero() && !m.trial.passed, s.othersFailProbes(g, r, now):
+		return facts.ByShared, false
+	case recent(m.probedAt):
+	case len(seen.PassingFrom) > 0 && !recent(c.lastError) && c.sparesRouter(m.Since):
+		return facts.ByObserver, false
+	case r.holdsData, recent(c.slowAt), seen.Failure == forestall.ProbeBusy:
+		return facts.ByLoad, false
+	case c.endedAt.Before(m.Since) && m.Outage < longestTransfer: // an open request may be a long poll
+		return facts.ByRequest, false
+	}
+	return facts.ByInstance, false
+}
+
+// compare runs a trial while r loses requests that another member could take. It reports whether they were served
+// there, and r still loses them afterwards.
+func (s *Store) compare(g *group, r *resource, now time.Time) bool {
+	m, t := &r.service, &r.service.trial
+	var done, lost int
+	for _, id := range g.members {
+		if other := s.resources[id]; other != nil && other != r {
+			done, lost = done+other.clients.done, lost+other.clients.lost
+		}
+	}
+	expected := float64(done-t.done+lost-t.lost) * max(m.Recent, r.clients.requests.Lost())
+	switch {
+	case !m.dueSince.IsZero():
+	case !r.comparable, m.Outage == 0 && now.Sub(m.LostAt) > TTL && !t.diverts(), !t.ended.IsZero() && now.Sub(t.ended) > dropAfter:
+		*t = trial{}
+	case t.began.IsZero() && m.Sum >= trialAfter && now.Sub(r.clients.lostAt) <= reportTimeout && s.covered(g, r):
+		*t = trial{began: now, done: done, lost: lost}
+	case t.diverts() && (now.Sub(t.began) >= trialFor && expected >= trialLosses || now.Sub(t.began) >= dropAfter):
+		t.ended, t.passed = now, true
+	}
+	if t.passed && now.Sub(t.ended) <= reportTimeout { // the last requests become overdue only now
+		t.passed = float64(lost-t.lost) < expected/trialLosses
+	}
+	return t.passed && r.clients.lostAt.Sub(t.ended) > reportInterval*3/2
+}
+
+// othersLose reports whether another active member has lost service too, at the same time or just before. In the
+// second case, the loss has followed a move.
+func (s *Store) othersLose(g *group, id forestall.ResourceID, r *resource, now time.Time) bool {
+	m := &r.service
+	maps.DeleteFunc(g.lostAt, func(_ forestall.ResourceID, at time.Time) bool { return now.Sub(at) > 3*served.Calm(m.Tolerance) })
+	if r.address != "" && m.Sum >= m.Tolerance && m.linkAt.Before(m.Since) && r.observed.Running != "no" {
+		g.lostAt[id] = m.LostAt
+	}
+	for other := range g.lostAt {
+		if other != id {
+			m.sharedAt = cmp.Or(m.sharedAt, now)
+		}
+	}
+	return now.Sub(m.sharedAt) < sharedAtMost
+}
+
+// othersFailProbes reports whether all probes of r and of another running member fail, and no member works. The
+// cause is then something that they share.
+func (s *Store) othersFailProbes(g *group, r *resource, now time.Time) bool {
+	return now.Sub(r.allFailedAt) <= reportTimeout && s.anyOther(g, r, func(o *resource) bool {
+		return now.Sub(o.allFailedAt) <= reportTimeout && o.observed.Running == "yes" && !s.node(o.owner).notReporting(now)
+	}) && !s.anyOther(g, r, func(o *resource) bool { return o.works && now.Sub(o.allFailedAt) > reportTimeout })
+}
+
+func (s *Store) anyOther(g *group, r *resource, is func(*resource) bool) bool {
+	return slices.ContainsFunc(g.members, func(id forestall.ResourceID) bool {
+		other := s.resources[id]
+		return other != nil && other != r && is(other)
+	})
+}
+
+// blockedByRequest reports whether one request may occupy the only worker of r: no other completes, and it either
+// advances, or has waited since before the outage and still has time.
+func (s *Store) blockedByRequest(g *group, id forestall.ResourceID, r *resource, now time.Time) bool {
+	since := r.service.OutageSince
+	if r.holdsData || r.service.Outage == 0 || r.clients.respondedAt.Sub(since) > reportTimeout {
+		return false
+	}
+	return r.clients.transfers(now) || now.Sub(since) < s.requestTime(g, r) && s.waitsSince(id, since, now)
+}
+
+// requestTime returns how long one request may block r.
+func (s *Store) requestTime(g *group, r *resource) time.Duration {
+	if r.multi && !s.covered(g, r) {
+		return min(r.drain.D(), slowRequest)
+	}
+	return r.drain.D()
+}

@@ -1,0 +1,68 @@
+package served
+
+import (
+	"math"
+	"time"
+)
+
+const (
+	// window is the time in which the sums of Requests fall to 1/e. It spans the reports of all routers.
+	window = 1500 * time.Millisecond
+	// peakMemory is the same for the highest throughput, which depends on the mix of requests.
+	peakMemory = 10 * time.Minute
+	// collapseFor is how long an overloaded instance may complete nothing before it counts as hung.
+	collapseFor = time.Minute
+)
+
+// Requests holds the latest outcomes of a resource's requests, as decaying sums. The zero value has none.
+type Requests struct {
+	At time.Time // of the latest outcome
+
+	done, lost float64
+	peak       float64 // the highest value of done while nearly nothing was lost
+	doneAt     time.Time
+	surge      bool
+}
+
+// Add records further outcomes. An overdue request counts as lost, so lost is negative when it completes after
+// all. Likewise, done is negative when a session that was opened turns out to be lost.
+func (q *Requests) Add(done, lost int, at time.Time) {
+	if done == 0 && lost == 0 {
+		return
+	}
+	age := max(0, at.Sub(q.At).Seconds())
+	left := math.Exp(-age / window.Seconds())
+	q.At, q.done, q.lost, q.peak = at, q.done*left+float64(done), q.lost*left+float64(lost), q.peak*math.Exp(-age/peakMemory.Seconds())
+	if done > 0 {
+		q.doneAt = at
+	}
+	const burst = 2 // requests that may arrive together by chance
+	switch demand := q.done + q.lost; {
+	case q.Lost() < Noise:
+		q.peak, q.surge = max(q.peak, min(q.done, demand)), false
+	case demand <= q.peak:
+		q.surge = false
+	case q.peak > 0 && demand > q.peak/(1-Noise)+burst && q.Saturated():
+		q.surge = true
+	}
+}
+
+// Lost returns the lost share of the latest requests.
+func (q *Requests) Lost() float64 {
+	if q.lost <= 0 {
+		return 0
+	}
+	return q.lost / (q.lost + max(0, q.done))
+}
+
+// Current reports whether Lost describes the present.
+func (q *Requests) Current(now time.Time) bool { return now.Sub(q.At) <= window }
+
+// Saturated reports whether the resource completes about as much as it ever has.
+func (q *Requests) Saturated() bool { return q.done >= max(1, q.peak*(1-Noise)) }
+
+// Overloaded reports whether the loss began with more demand than the resource has served, and that demand lasts.
+func (q *Requests) Overloaded(now time.Time) bool { return q.surge && now.Sub(q.doneAt) < collapseFor }
+
+// Resume forgets the requests that were lost to a stall that has ended.
+func (q *Requests) Resume() { q.lost = min(0, q.lost) }

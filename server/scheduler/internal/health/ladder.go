@@ -1,0 +1,92 @@
+package health
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/facts"
+	"github.com/forestall/forestall/server/scheduler/internal/situation"
+)
+
+// An instance that loses service is first bypassed, and then switched over or migrated. If that does not end
+// the loss in time, for whatever reason, it is marked failed. The rules for failures then restart it, or fence
+// and replace it (docs/adr/0329).
+
+const (
+	// moveWithin is the deadline for a switchover to begin stopping its source.
+	moveWithin = 10 * time.Second
+	// worthStopping is the lost share, in percent, that justifies an unclean stop.
+	worthStopping = 30
+)
+
+// ladder holds what the steps after a switchover could do for a group.
+type ladder struct {
+	replaceable bool      // a standby runs or can start, and its promotion loses no more than the spec accepts
+	lossless    bool      // that standby is a database's, and has every acknowledged write
+	migrates    bool      // a restart would cost a VM its memory
+	movingSince time.Time // start of the planner's running switchover, or zero
+}
+
+func ladderOf(g *forestall.Group, spec *forestall.GroupSpec, op *forestall.Operation, members []assessment) (l ladder) {
+	can := spec.Capabilities()
+	l.migrates = can.Migration != nil && spec.WriterPolicy != forestall.Multi
+	if op.Kind == forestall.Switchover && op.RequestedBy == fsm.ActorPlanner && op.State == forestall.Running && op.ForGroup == "" {
+		l.movingSince = op.StepSince
+	}
+	l.replaceable = spec.WriterPolicy == forestall.Multi && fsm.FreshStart(*spec)
+	for i := range members {
+		m := &members[i]
+		if is := m.is(); facts.Eligibility(&m.Resource, op.ID).OK && is.Observed && !is.Silent && !is.Failing() && !m.seen.Service.Down {
+			held := slices.Contains(g.Sync.Held.Members, m.ID)
+			accepted := can.Sync.Standbys == 0 && facts.LeastLoss(&can) <= facts.AcceptedLoss(&spec.Policy) && !is.Behind && !m.Lagging
+			l.replaceable, l.lossless = l.replaceable || held || accepted, l.lossless || held
+		}
+	}
+	return l
+}
+
+func (p *assessment) automatic(kind forestall.OperationKind) bool {
+	return cmp.Or(p.policy.AutonomyFor[kind], p.policy.Autonomy) == forestall.Auto
+}
+
+// escalation returns why an instance that still shows some life counts as failed, or "". It does so only if the next
+// step can follow, because a failed instance cannot be switched over.
+func (p *assessment) escalation() string {
+	is := p.is()
+	if !p.IsActive() || !is.Observed || p.Phase == forestall.Fencing || p.migrates || is.Reach > facts.Overloaded {
+		return ""
+	}
+	loss, failsOver := p.seen.Service, p.replaceable && p.automatic(forestall.Failover)
+	needsNothing := failsOver && p.lossless && is.Failing()
+	if needsNothing && !p.movingSince.IsZero() && p.now.Sub(situation.Later(p.movingSince, p.seen.FailingSince)) >= facts.ConfirmFor {
+		return "it is too slow for its switchover, and a synchronous standby has every write"
+	}
+	deadline := moveWithin
+	switch {
+	case !is.Losing, loss.Lost < worthStopping && !loss.Compared:
+		return ""
+	case loss.Compared, is.Silent && p.replaceable, needsNothing && p.seen.Failure == forestall.ProbeNoSession:
+		deadline = 0
+	case !failsOver && (!is.Hangs() || !p.automatic(forestall.Restart)):
+		return ""
+	case loss.Errors:
+		deadline = situation.DependencyWait
+	}
+	if p.now.Sub(loss.DueSince) < deadline {
+		return ""
+	}
+	return "it " + loss.Describe()
+}
+
+// escalate returns the transition for a non-empty escalation. The leader's comparison is one observer.
+func (p *assessment) escalate(why string) fsm.Transition {
+	t := p.to(fsm.TriggerFail, forestall.HealthFailed, "%s", why)
+	t.Observers = slices.Concat(p.seen.FailingFrom, []forestall.NodeID{"clients", "the leader"})
+	if len(t.Observers) < p.policy.OnFailure.Observers {
+		return fsm.Transition{}
+	}
+	return t
+}
