@@ -8,7 +8,7 @@ type ProbeFailure string
 const (
 	ProbeNoConnection  ProbeFailure = "no_connection"  // silence: no connection was established in time
 	ProbeNoResponse    ProbeFailure = "no_response"    // silence: it connected, and then timed out
-	ProbeNoSession ProbeFailure = "no_session" // a database ignores new sessions, or cannot start one, although it has free slots
+	ProbeNoSession     ProbeFailure = "no_session"     // a database ignores new sessions, or cannot start one, although it has free slots
 	ProbeBusy          ProbeFailure = "busy"           // the resource responded, but is overloaded or too slow
 	ProbeRefused       ProbeFailure = "refused"        // the port is closed
 	ProbeWrongResponse ProbeFailure = "wrong_response" // the resource returned a definite error

@@ -17,10 +17,10 @@ import (
 //
 // A location is a node's name, or any other name that reaches knows.
 type World struct {
-	reaches func(from, to string) bool
-	began   time.Time
+	reaches      func(from, to string) bool
+	began        time.Time
 	noHypervisor sync.Map // true, by location
-	memory  sync.Map // forestall.Bytes, by location
+	memory       sync.Map // forestall.Bytes, by location
 
 	mu        sync.Mutex // guards the fields below, and those of every instance and workload
 	off       map[string]bool

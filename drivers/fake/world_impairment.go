@@ -14,7 +14,7 @@ type Impairment struct {
 	Stalled      bool          // it accepts connections, but does not respond
 	DiskStalled  bool          // a database reports its status, but cannot write
 	Errors       bool          // it responds with errors
-	NoSessions bool // a database serves only the sessions that it has
+	NoSessions   bool          // a database serves only the sessions that it has
 	NoUplink     bool          // only its own host reaches a VM
 	NoStorage    bool          // a VM's host cannot use its disks, so it is paused
 	Unobservable bool          // it works, but its probes cannot assess it

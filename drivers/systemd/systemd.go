@@ -44,11 +44,11 @@ func Owns(dir string) bool { return stateFile.In(owned.PlaceOf(dir)) }
 
 // Driver implements drivers.Driver for systemd services.
 type Driver struct {
-	systemd manager
-	ready   ready.Checker
-	watch   owned.Watch
-	servers contain.Tracker
-	latest  sync.Map // the last unit read, by resource ID
+	systemd   manager
+	ready     ready.Checker
+	watch     owned.Watch
+	servers   contain.Tracker
+	latest    sync.Map // the last unit read, by resource ID
 	readyRuns sync.Map // the start time of the unit when it was last ready, likewise
 }
 

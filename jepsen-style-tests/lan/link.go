@@ -23,7 +23,7 @@ type Link struct {
 	Reorder   float64 // the frame skips the delay
 	Corrupt   float64 // one bit is flipped
 	Rate      int     // bytes per second; 0: no limit
-	MTU int // larger packets are dropped; 0: no limit
+	MTU       int     // larger packets are dropped; 0: no limit
 }
 
 // backlog is the queue length of a rate-limited link, in time. Further frames are dropped, as

@@ -13,7 +13,7 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/internal/db/mysqllogin"
 	"github.com/forestall/forestall/probes"
-"github.com/forestall/forestall/probes/internal/session"
+	"github.com/forestall/forestall/probes/internal/session"
 )
 
 // slowWrite is how long the probe's write may take before the probe looks for its cause.

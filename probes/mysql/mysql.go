@@ -16,7 +16,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/probes"
-"github.com/forestall/forestall/probes/internal/session"
+	"github.com/forestall/forestall/probes/internal/session"
 )
 
 // refused holds the error codes with which a working server rejects the probe's

@@ -24,7 +24,7 @@ import (
 	"github.com/forestall/forestall/internal/db/pglogin"
 	"github.com/forestall/forestall/internal/net/netallow"
 	"github.com/forestall/forestall/probes"
-"github.com/forestall/forestall/probes/internal/session"
+	"github.com/forestall/forestall/probes/internal/session"
 )
 
 // name is the application name of the probe's sessions.
@@ -47,8 +47,8 @@ var sslRequest = []byte{0, 0, 0, 8, 4, 210, 22, 47}
 
 type prober struct {
 	sessions session.Watch
-	opener pglogin.Opener
-	host   string // key of the probe's row, so that each probing node writes its own
+	opener   pglogin.Opener
+	host     string // key of the probe's row, so that each probing node writes its own
 }
 
 func hostname() string {

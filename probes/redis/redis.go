@@ -24,7 +24,7 @@ import (
 	"github.com/forestall/forestall/internal/db/resp"
 	"github.com/forestall/forestall/internal/net/netallow"
 	"github.com/forestall/forestall/probes"
-"github.com/forestall/forestall/probes/internal/session"
+	"github.com/forestall/forestall/probes/internal/session"
 )
 
 // user is the Redis ACL user that the probe logs in as. The driver creates it.
@@ -40,8 +40,8 @@ func New() probes.Probe {
 	key := "forestall:probe:" + host + ":" + rand.Text()[:8]
 	sessions := session.Watch{Hello: []byte("PING\r\n")}
 	return func(ctx context.Context, t probes.Target) probes.Result {
-return sessions.Refine(ctx, t.Address, probe(ctx, t, key))
-}
+		return sessions.Refine(ctx, t.Address, probe(ctx, t, key))
+	}
 }
 
 // errUnclear marks an error that makes the probe inconclusive.

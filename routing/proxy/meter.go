@@ -123,8 +123,8 @@ func (m *meter) end(how outcome, now time.Time) {
 	}
 	m.open = false
 	if m.counts[how]++; how.isFailure() && !m.familiar(how) {
- m.unfamiliar++
-}
+		m.unfamiliar++
+	}
 	if m.endWait(now); how != cut {
 		m.durations.Add(m.waited - m.rtt)
 	}

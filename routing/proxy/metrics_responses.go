@@ -24,7 +24,7 @@ var (
 		"Time from the start of a client's request to its end, including queueing and retries.", []string{"group"}, nil)
 	stalledDesc   = prometheus.NewDesc("forestall_router_stalled_requests", "Open requests to each endpoint whose data is overdue.", []string{"group", "resource"}, nil)
 	advancingDesc = prometheus.NewDesc("forestall_router_advancing_requests",
-		"Open requests to each endpoint that received data in the last 2 s.", []string{"group", "resource"}, nil)
+		"Open requests to each endpoint whose response is in transfer.", []string{"group", "resource"}, nil)
 	droppedDesc = prometheus.NewDesc("forestall_router_access_log_dropped_total", "Lines of the access log that could not be written.", nil, nil)
 )
 

@@ -17,10 +17,10 @@ type tally struct {
 	sentSince   int           // requests since then
 
 	// Since the router started.
-	counts    [outcomes]uint64
+	counts     [outcomes]uint64
 	unfamiliar uint64
-	latency   histogram // until a response began
-	durations forestall.LatencyCounts
+	latency    histogram // until a response began
+	durations  forestall.LatencyCounts
 }
 
 // histogram counts durations, and has their sum.

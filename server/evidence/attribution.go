@@ -32,7 +32,9 @@ type trial struct {
 func (t *trial) diverts() bool { return !t.began.IsZero() && t.ended.IsZero() }
 
 // pending reports whether the instance's first requests after the trial are still awaited.
-func (t *trial) pending(now time.Time) bool { return !t.began.IsZero() && now.Sub(t.began) < 2*dropAfter }
+func (t *trial) pending(now time.Time) bool {
+	return !t.began.IsZero() && now.Sub(t.began) < 2*dropAfter
+}
 
 // attribute returns the cause of the service that r is losing, and whether a comparison has shown it.
 func (s *Store) attribute(g *group, id forestall.ResourceID, r *resource, seen *scheduler.Observation, now time.Time) (_ facts.Culprit, compared bool) {
@@ -56,7 +58,7 @@ func (s *Store) attribute(g *group, id forestall.ResourceID, r *resource, seen *
 	case shared, !m.trial.ended.IsZero() && !m.trial.passed, s.othersFailProbes(g, r, now):
 		return facts.ByShared, false
 	case recent(m.probedAt):
-	case len(seen.PassingFrom) > 0 && !recent(c.lastError) && c.sparesRouter(m.Since):
+	case len(seen.PassingFrom) > 0 && !recent(c.lastError) && (c.sparesRouter(m.Since) || r.holdsData && recent(c.failedAt)):
 		return facts.ByObserver, false
 	case r.holdsData, recent(c.slowAt), seen.Failure == forestall.ProbeBusy:
 		return facts.ByLoad, false

@@ -93,7 +93,7 @@ func (r *resource) noteOutcomes(node forestall.NodeID, before, e *forestall.Endp
 	if at.Sub(r.allFailedAt) > reportTimeout {
 		lost -= unfamiliar
 	}
-	c.requests.Add(done, lost, at)
+	c.requests.Add(int(more.Total)-int(e.Abandoned-before.Abandoned)-max(0, unfamiliar), done, lost, at)
 	c.done, c.lost = c.done+done, c.lost+lost
 
 	router, began := c.routers[node], at.Add(-reportInterval)

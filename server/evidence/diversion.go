@@ -7,7 +7,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/server/fsm"
-"github.com/forestall/forestall/server/internal/facts"
+	"github.com/forestall/forestall/server/internal/facts"
 	"github.com/forestall/forestall/server/scheduler"
 )
 
@@ -63,7 +63,8 @@ func (s *Store) observeDiversion(r *resource, seen *scheduler.Observation, now t
 	fails := len(seen.FailingFrom) > 0 && len(seen.PassingFrom) == 0
 	loss := seen.Service
 	// The load of an instance that serves what it can would overload the others too.
-	overloaded := seen.ErrorsSince.IsZero() && (loss.Cause == facts.ByLoad || now.Sub(r.clients.servedAt) <= reportTimeout && r.clients.requests.Lost() < mostLost)
+	overloaded := seen.ErrorsSince.IsZero() && (loss.Cause == facts.ByLoad || r.clients.requests.Overloaded(now) ||
+		now.Sub(r.clients.servedAt) <= reportTimeout && r.clients.requests.Lost() < mostLost)
 	r.diverted = r.multi && !r.standby && (runs && fails && !overloaded || r.service.trial.diverts() || loss.Compared && loss.Constant)
 	r.works = runs && (len(seen.PassingFrom) > 0 || overloaded) && (seen.Ready || !r.standby) && loss.DueSince.IsZero()
 	seen.StandsIn = r.standsIn && r.works && now.Sub(r.clients.servedAt) <= TTL && r.clients.requests.Lost() < mostLost

@@ -24,7 +24,7 @@ type group struct {
 
 	// probesWork is true once the probes of a member have passed on its own node.
 	probesWork bool
-	lostAt map[forestall.ResourceID]time.Time // see othersLose
+	lostAt     map[forestall.ResourceID]time.Time // see othersLose
 
 	written    forestall.Position // as last reported by the primary
 	offsetSize forestall.Bytes

@@ -142,6 +142,7 @@ func TestProofSilenceAndSignsOfLife(t *testing.T) {
 		"a hang whose clients give up":               {fault: always(second{own: timeout, remote: timeout, waiting: 2 * time.Second}), failsAt: 8},
 		"a probe that turns out to be broken":        {fault: during(0, 5, everywhere(timeout), everywhere(forestall.ProbeInconclusive)), failsAt: never},
 		"errors for clients that the standby serves": {fault: during(3, 5, second{standbyServed: 4}, second{errors: 4}), failsAt: 7},
+		"a few errors":                               {fault: always(second{served: 19, errors: 1}), failsAt: never},
 		"errors that the standby shares":             {fault: during(3, 5, second{standbyErrors: 4}, second{errors: 4}), failsAt: never},
 	} {
 		got := never

@@ -57,7 +57,7 @@ type reach struct {
 	serial    bool      // one slow command blocks all clients
 	busyAt    time.Time // it last ran without responding to its agent
 
-	checks []string // the signals of probes that do not act as a database client
+	checks     []string // the signals of probes that do not act as a database client
 	startLimit time.Duration
 
 	multi      bool               // several instances may be active

@@ -28,11 +28,11 @@ type measurement struct {
 	dueSince time.Time
 	cutOff   bool // the probes have shown a total loss, and have not recovered
 	// When the probes last showed a loss, and one that the host's link explains.
-	probedAt, linkAt time.Time
-	slowAt           time.Time                      // its own node's probes last failed or were slow
+	probedAt, linkAt      time.Time
+	slowAt                time.Time                      // its own node's probes last failed or were slow
 	missedAt, missedSince map[forestall.NodeID]time.Time // by a probing node or the leader: last, and without a pass since
-	trial            trial
-	sharedAt         time.Time // when another member was found to have the loss of this incident
+	trial                 trial
+	sharedAt              time.Time // when another member was found to have the loss of this incident
 }
 
 // measure adds the time since the last view to the account of r. Routers see what clients get. Probes stand in
@@ -42,6 +42,8 @@ func (s *Store) measure(id forestall.ResourceID, r *resource, seen *scheduler.Ob
 	m.Tolerance = r.tolerance()
 	lost, link := s.linkLoss(r, seen, now), true
 	silent := len(seen.FailingFrom) > 0 && len(seen.PassingFrom) == 0 && !seen.Serving && !seen.Commits
+	// The probes of a standby are inconclusive while its primary is away, and fail on the primary's node.
+	silent = silent && (!r.standby || slices.Contains(seen.FailingFrom, r.owner) || s.node(r.owner).notReporting(now))
 	if silent || r.rejectsClients(seen) {
 		lost, link = 1, s.node(r.owner).notReporting(now)
 	}
@@ -74,7 +76,7 @@ func (s *Store) measure(id forestall.ResourceID, r *resource, seen *scheduler.Ob
 func (r *resource) rejectsClients(seen *scheduler.Observation) bool {
 	return seen.Fault != "" || r.holdsData && len(seen.PassingFrom) == 0 && slices.ContainsFunc(r.evidence, func(e forestall.Evidence) bool {
 		definite := e.Failure == forestall.ProbeNoSession || e.Failure == forestall.ProbeWrongResponse && !slices.Contains(r.checks, e.Signal)
-		return definite && e.PassedBefore && slices.Contains(seen.FailingFrom, e.Vantage)
+		return definite && e.PassedBefore && e.Vantage == r.owner && slices.Contains(seen.FailingFrom, r.owner)
 	})
 }
 
@@ -135,11 +137,12 @@ func (s *Store) observeService(g *group, id forestall.ResourceID, r *resource, s
 	}
 	loss := facts.Service{Since: m.Since, Lost: int(100 * m.Recent), Errors: c.lastError.After(m.Since) && !m.probedAt.After(m.Since)}
 	loss.Down = m.Recent >= mostLost && (now.Sub(m.LostAt) <= reportInterval*2 || m.Outage > 2*m.Tolerance && now.Sub(m.LostAt) <= clientMemory)
-	loss.Down = loss.Down && !(seen.ClientsServed && m.cutOff && !r.holdsData)
+	loss.Down = loss.Down && (!seen.ClientsServed || !m.cutOff || r.holdsData)
 	loss.Cause, loss.Compared = s.attribute(g, id, r, seen, now)
 
-	// The end of a stall shows in the requests only after a moment. A comparison has taken that long.
-	loss.Constant = m.Outage >= m.Tolerance+facts.ConfirmFor || loss.Compared && m.Outage >= m.Tolerance
+	// The end of a stall shows in the requests only after a moment. A comparison has taken that long, and
+	// errors are no stall.
+	loss.Constant = m.Outage >= m.Tolerance+facts.ConfirmFor || loss.Compared && (m.Outage >= m.Tolerance || loss.Errors && m.Outage >= facts.ConfirmFor)
 	own := loss.Cause == facts.ByInstance || loss.Cause == facts.ByLink
 	if m.dueSince = cmp.Or(m.dueSince, now); !own || !loss.Constant && !m.Unreliable || m.trial.pending(now) && !loss.Compared {
 		m.dueSince = time.Time{}

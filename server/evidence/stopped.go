@@ -20,6 +20,9 @@ func (r *resource) discardStopped(m forestall.Resource) {
 	}
 	justActivated := r.standby // unlike a timestamp, this needs no common clock
 	r.standby = m.Role == forestall.RoleStandby
+	if justActivated && !r.standby { // what it missed as a standby was no loss for clients
+		r.service = measurement{}
+	}
 	predatesActivation := justActivated || r.observed.At.Before(m.PhaseSince)
 	if m.IsActive() && m.Phase == forestall.Steady && r.observed.Running == "no" && predatesActivation {
 		r.observed.Running = "unknown"

@@ -142,7 +142,7 @@ type resource struct {
 	timedOutAt   time.Time // the same, although it accepted connections
 	errorsSince  time.Time // see scheduler.Observation
 	clients      clients
-	service measurement
+	service      measurement
 	diverted     bool // as of the last view: routers should send its new requests elsewhere
 	works        bool // as of the last view: it could take requests
 	failingSince time.Time

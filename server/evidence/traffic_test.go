@@ -100,7 +100,7 @@ func TestFailedLoginsDoNotHideTheOpenSessionsOfADatabase(t *testing.T) {
 	s.routers["orders"] = map[forestall.NodeID]forestall.RouterStatus{"n1": {}}
 	full := forestall.EndpointStatus{Resource: "orders-1", Open: 2, Total: 12, Bytes: 900, Errors: 9, Failed: 1, Unanswered: 1}
 	s.noteTraffic("n1", &forestall.RouterStatus{Group: "orders", Endpoints: []forestall.EndpointStatus{full}}, at(1))
-	if c := r.clients; c.activeAt.IsZero() || !c.failedAt.IsZero() || c.errors > 0 {
+	if c := r.clients; c.activeAt.IsZero() || !c.failedAt.IsZero() || !c.lastError.IsZero() {
 		t.Errorf("%+v", c)
 	}
 }

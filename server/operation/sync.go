@@ -7,6 +7,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/facts"
 )
 
 // ClockSlack is the largest offset between an agent's clock and the leader's that is
@@ -108,8 +109,12 @@ func Synchronize(s fsm.State, id forestall.GroupID, v View, now time.Time) Step 
 }
 
 // mayBeIsolated reports whether probes of the primary fail on other nodes, but too recently for
-// its isolation to be established.
+// its isolation to be established. The same holds for an unreliable link, which takes longer to establish.
 func mayBeIsolated(g forestall.Group, seen Observation, now time.Time) bool {
+	const tolerances = 8
+	if e := seen.Evidence; e != nil && e.Service.Cause == facts.ByLink && e.Service.Down && now.Sub(e.Service.Since) < tolerances*g.Spec.Tolerance() {
+		return true
+	}
 	return !seen.UnreachedSince.IsZero() && now.Sub(seen.UnreachedSince) < g.Spec.WithDefaults().Policy.OnFailure.Grace.D()+freshFor
 }
 

@@ -6,7 +6,7 @@ import (
 	"io"
 	"net"
 	"strconv"
-"strings"
+	"strings"
 	"syscall"
 	"time"
 

@@ -27,15 +27,15 @@ const (
 
 	// The paths of a service.
 	page, staticFile, brokenPage, download = "/", "/logo", "/broken", "/download"
-	downloadSize = 44
+	downloadSize                           = 44
 )
 
 // experience is what the clients of one group got. Times count from the start of the clients.
 type experience struct {
-	failed []time.Duration // start of each request on a new connection that was not served
-	cuts   []time.Duration // when a working session, or its open request, was cut
-	kills  int             // active processes that were killed; a VM loses its memory
-	slowest time.Duration // of the served requests
+	failed  []time.Duration // start of each request on a new connection that was not served
+	cuts    []time.Duration // when a working session, or its open request, was cut
+	kills   int             // active processes that were killed; a VM loses its memory
+	slowest time.Duration   // of the served requests
 	shown
 }
 

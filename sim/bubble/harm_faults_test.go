@@ -3,14 +3,14 @@ package bubble
 import (
 	"context"
 	"net"
-"slices"
-"strings"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers/fake"
 	"github.com/forestall/forestall/probes"
-"github.com/forestall/forestall/server"
+	"github.com/forestall/forestall/server"
 )
 
 // partialFault is a fault and the instance that it is aimed at.

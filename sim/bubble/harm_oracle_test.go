@@ -45,7 +45,7 @@ func (j justification) String() string {
 type comparison struct {
 	in            incident
 	auto, observe incidentOutcome
-	operated map[forestall.OperationKind]incidentOutcome
+	operated      map[forestall.OperationKind]incidentOutcome
 }
 
 // justifies returns what a fault justifies for a group.

@@ -5,7 +5,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-"os"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -53,16 +53,16 @@ type incidentRun struct {
 	started atomic.Bool                                // simulatedFleet is set
 	clients context.Context                            // ends with the run
 	began   time.Time
-	action forestall.OperationKind // of an operator, or empty
-	running sync.WaitGroup // the clients and the operator
+	action  forestall.OperationKind // of an operator, or empty
+	running sync.WaitGroup          // the clients and the operator
 
 	// The fleet's network mutex guards these.
-	present     map[faultKind]partialFault
-	presentSince time.Time // of the latest fault
-	requestedAt map[string]time.Time // by address
-	admitted map[int][]time.Time // by PID; see shed
-	downloading int // PID of the instance whose worker sends a download
-	random *rand.Rand
+	present      map[faultKind]partialFault
+	presentSince time.Time            // of the latest fault
+	requestedAt  map[string]time.Time // by address
+	admitted     map[int][]time.Time  // by PID; see shed
+	downloading  int                  // PID of the instance whose worker sends a download
+	random       *rand.Rand
 }
 
 // startIncident starts the fleet under auto, because observe would start no instance, and then
@@ -172,8 +172,8 @@ func (r *incidentRun) injectAll() {
 		begins := time.Now()
 		r.faults = append(r.faults, begins.Sub(r.began))
 		if n == 0 && r.action != "" {
- r.running.Go(r.operate)
-}
+			r.running.Go(r.operate)
+		}
 		end := r.inject(r.fault)
 		r.pass(r.in.lasts - time.Since(begins))
 		if d, ok := r.State().Decision(r.Group(r.groups[0].ID).LastDecision); ok && d.Class != "steady" {

@@ -51,7 +51,7 @@ func freeAddress(t *testing.T) string {
 
 type cluster struct {
 	*localcluster.Cluster
-	t *testing.T
+	t      *testing.T
 	policy string
 	// cli wraps the CLI's execution, for a cluster in another network namespace.
 	cli func(func() error) error

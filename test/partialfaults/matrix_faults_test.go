@@ -76,7 +76,9 @@ func (s *site) signal(signal syscall.Signal) {
 	}
 }
 
-func (s *site) suspend(on bool) { s.signal(map[bool]syscall.Signal{true: syscall.SIGSTOP, false: syscall.SIGCONT}[on]) }
+func (s *site) suspend(on bool) {
+	s.signal(map[bool]syscall.Signal{true: syscall.SIGSTOP, false: syscall.SIGCONT}[on])
+}
 
 func (s *site) path(to string, l lan.Link) {
 	s.lan.Set(s.hosts["e1"].Port, s.hosts[to].Port, l)
@@ -206,4 +208,6 @@ func (s *site) download() {
 	})
 }
 
-func (s *site) setDependency(state string) { check(s.t, os.WriteFile(s.Dir+"/dependency", []byte(state), 0o600)) }
+func (s *site) setDependency(state string) {
+	check(s.t, os.WriteFile(s.Dir+"/dependency", []byte(state), 0o600))
+}

@@ -140,7 +140,7 @@ func play(s *site, f fault) {
 	began, status := time.Now(), new(statusLog)
 	for ticks := time.Tick(time.Second); ; <-ticks {
 		status.add(s)
-		repaired := len(status.actions) > 0 && min(load.calmFor(), time.Since(status.actedAt)) >= servedFor
+		repaired := len(status.actions) > 0 && !strings.HasSuffix(status.actions[0], "running") && min(load.calmFor(), time.Since(status.actedAt)) >= servedFor
 		if took := time.Since(began); f.want == keep && took >= keptFor || f.want == repair && repaired {
 			break
 		} else if took >= longestRepair {

@@ -4,13 +4,11 @@ package partialfaults
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"fmt"
 	"net"
 	"os"
 	"os/exec"
-	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -102,8 +100,11 @@ func openGuest(_ context.Context, s *site) (*session, error) {
 }
 
 func (s *site) setUplink(l lan.Link) {
-	state := map[bool]string{true: "down", false: "up"}[l.Cut]
-	if out, err := exec.Command("ip", "-n", "h1", "link", "set", "eth0", state, "mtu", strconv.Itoa(cmp.Or(l.MTU, 1500))).CombinedOutput(); err != nil {
+	script := "ip link set eth0 " + map[bool]string{true: "down", false: "up"}[l.Cut]
+	if l.MTU > 0 { // segmentation offload would bypass the device's own MTU
+		script = fmt.Sprintf("nft 'table netdev f { chain c { type filter hook ingress device eth0 priority 0; meta length > %d drop; }; }'", l.MTU)
+	}
+	if out, err := exec.Command("ip", "netns", "exec", "h1", "sh", "-c", script).CombinedOutput(); err != nil {
 		s.t.Errorf("%v: %s", err, out)
 	}
 }

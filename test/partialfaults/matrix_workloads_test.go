@@ -138,8 +138,13 @@ func openPostgres(ctx context.Context, s *site) (*session, error) {
 	}
 	return &session{
 		close: func() { pglogin.Close(c) },
-		write: func(ctx context.Context, id int) error { _, err := c.Exec(ctx, "INSERT INTO t VALUES ($1, $2)", value, id); return err },
-		has:   func(ctx context.Context, id int) bool { return c.QueryRow(ctx, "SELECT FROM t WHERE id = $1", id).Scan() == nil },
+		write: func(ctx context.Context, id int) error {
+			_, err := c.Exec(ctx, "INSERT INTO t VALUES ($1, $2)", value, id)
+			return err
+		},
+		has: func(ctx context.Context, id int) bool {
+			return c.QueryRow(ctx, "SELECT FROM t WHERE id = $1", id).Scan() == nil
+		},
 	}, nil
 }
 
@@ -150,7 +155,9 @@ func openMariaDB(ctx context.Context, s *site) (*session, error) {
 	}
 	return &session{
 		close: c.Close,
-		write: func(ctx context.Context, id int) error { return c.Exec(ctx, "INSERT INTO a.t VALUES (?, ?)", value, int64(id)) },
+		write: func(ctx context.Context, id int) error {
+			return c.Exec(ctx, "INSERT INTO a.t VALUES (?, ?)", value, int64(id))
+		},
 		has: func(ctx context.Context, id int) bool {
 			row, _ := c.Row(ctx, "SELECT id FROM a.t WHERE id = ?", int64(id))
 			return row != nil
@@ -170,7 +177,10 @@ func openRedis(ctx context.Context, s *site) (*session, error) {
 	return &session{
 		close: func() { c.Close() },
 		write: func(ctx context.Context, id int) error { _, err := c.Do(ctx, "SET", fmt.Sprint(id), value); return err },
-		has:   func(ctx context.Context, id int) bool { got, _ := c.Do(ctx, "GET", fmt.Sprint(id)); return got == value },
+		has: func(ctx context.Context, id int) bool {
+			got, _ := c.Do(ctx, "GET", fmt.Sprint(id))
+			return got == value
+		},
 	}, nil
 }
 

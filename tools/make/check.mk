@@ -40,12 +40,12 @@ check-more: ## Run what make check adds to make test
 	@tools/beside.sh '$(call run-built,generate-check docs-check site lint lint-ui compat sim check-simulated)' '$(call run,check-race check-dev check-smoke check-hosts)'
 
 # The suites that need root fail without it in CI, and are left out elsewhere.
-ROOT_SUITES := $(if $(filter 0,$(shell id -u))$(filter-out false 0,$(CI)),jepsen-short test-field-short test-mysql-short test-existing-short test-programs-short)
+ROOT_SUITES := $(if $(filter 0,$(shell id -u))$(filter-out false 0,$(CI)),jepsen-short test-field-short test-mysql-short test-existing-short test-programs-short test-partial-faults-short)
 
 # Suites that run side by side cannot install packages, because apt allows one process at a time.
-check-deps: deps deps-site ui/node_modules/.stamp test/smoke/testdata/grpc-js/node_modules/.stamp $(if $(ROOT_SUITES),deps-existing deps-field deps-programs)
+check-deps: deps deps-site ui/node_modules/.stamp test/smoke/testdata/grpc-js/node_modules/.stamp $(if $(ROOT_SUITES),deps-existing deps-field deps-programs deps-partial-faults)
 	@tools/apt-get.sh chromium:chromium
-	@$(if $(ROOT_SUITES),,echo 'not root: leaving out jepsen-short, test-field-short, test-mysql-short, test-existing-short and test-programs-short')
+	@$(if $(ROOT_SUITES),,echo 'not root: leaving out jepsen-short, test-field-short, test-mysql-short, test-existing-short, test-programs-short and test-partial-faults-short')
 
 # The race detector recompiles all dependencies, so CI uses it only on small, highly concurrent
 # packages. Run `make race` after changing locking and before a release.

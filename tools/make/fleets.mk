@@ -14,7 +14,7 @@ sim-fleets: ## Check availability in SCENARIOS (1000) generated fleets, starting
 		done; [ $$passed = $(SCENARIOS) ]; }
 
 .PHONY: sim-harm
-sim-harm: ## Compare auto with observe in SCENARIOS (1000) generated incidents, starting at SEED, with JOBS processes
+sim-harm: ## Compare auto with observe and an operator's actions in SCENARIOS (1000) generated incidents, starting at SEED, with JOBS processes
 	@go test -vet=off -c -o bin/bubble.test ./sim/bubble
 	@tools/incidents.sh bin/bubble.test $(SEED) $(SCENARIOS) $(JOBS)
 

@@ -1,5 +1,13 @@
-.PHONY: test-partial-faults
+.PHONY: deps-partial-faults test-partial-faults test-partial-faults-short
 
-test-partial-faults: deps deps-existing build ## Test slow, stalled and full workloads and broken observers with PostgreSQL, gunicorn and snmpd (root, 10 minutes)
-	@tools/apt-get.sh gunicorn:gunicorn mkfs.ext4:e2fsprogs
-	go test -vet=off -tags grpcnotrace,smoke -count=1 -v -timeout 30m ./test/partialfaults
+PARTIAL_TEST = go test -vet=off -tags grpcnotrace,smoke -count=1 -v -parallel 4 -timeout 90m ./test/partialfaults
+
+deps-partial-faults: deps
+	@tools/apt-get.sh gunicorn:gunicorn mkfs.ext4:e2fsprogs ip:iproute2
+
+test-partial-faults: deps-partial-faults deps-existing deps-vm-short build ## Run the matrix of real workloads and partial faults (root, 40 minutes; RUN selects tests)
+	@tools/apt-get.sh /usr/sbin/nft:nftables
+	$(PARTIAL_TEST) -run='$(RUN)'
+
+test-partial-faults-short: deps-partial-faults build ## Run two cells of that matrix, which change each week (root; WEEK repeats a choice)
+	$(PARTIAL_TEST) -run=TestMatrix -sample 2 -seed $(or $(WEEK),$(shell date +%G%V))

@@ -56,7 +56,7 @@ var table = []layer{
 
 	// Interfaces, and one package per technology.
 	{packages: "probes drivers integrate/* server/port", may: shared, third: anyone, why: "independent of its callers and of its siblings"},
-	{packages: "probes/*", may: shared + "probes", third: anyone, why: "one package per technology, independent of other probes"},
+	{packages: "probes/* probes/internal/*", may: shared + "probes probes/internal/*", third: anyone, why: "one package per technology, independent of other probes"},
 	{packages: "drivers/* drivers/internal/*", may: shared + "drivers drivers/owned drivers/internal/* probes", third: anyone, why: "one package per technology, independent of other drivers"},
 	{packages: "routing/* routing/internal/* internal/net/sentinel", may: shared + "routing routing/internal/* routing/follow routing/balance", third: anyone, why: "an adapter is given routes and decides nothing"},
 	{packages: "internal/provider/ec2 cmd/provider-ec2", may: shared, third: "github.com/aws", why: "keeps the AWS SDK out of the server and the agent"},
@@ -78,7 +78,7 @@ var table = []layer{
 		why: "an agent senses and acts, and the leader decides; cmd/agent supplies probes, drivers and sinks",
 	},
 	{packages: "server/consensus", may: shared + "server/fsm", third: anyone, why: "replicates commands without interpreting them"},
-	{packages: "server/evidence", may: shared + planning + "server/scheduler scoring/*", third: anyone, why: "stores agents' reports for the planner, and decides nothing"},
+	{packages: "server/evidence", may: shared + planning + "server/scheduler server/internal/served scoring/*", third: anyone, why: "stores agents' reports for the planner, and decides nothing"},
 	{packages: serverTop, may: client + "server/... scoring/* integrate/* routing", except: "server", third: anyone, why: "the server never acts on a resource: no probe, no driver, no agent"},
 	{
 		packages: serverIdentity, may: client + "server/...", except: serverTop + "server/scheduler server/operation server/reconcile", third: anyone,

@@ -78,8 +78,8 @@ func Waits(target string) bool {
 
 // Table holds the usual waits of one group's requests. It is safe for concurrent use, and its zero value is empty.
 type Table struct {
-	mu    sync.Mutex
-	kinds map[hash]*history
+	mu     sync.Mutex
+	kinds  map[hash]*history
 	served bool // any request has been
 }
 
@@ -165,7 +165,9 @@ func (t *Table) Overdue(k Kind, wait time.Duration, suspect bool) bool {
 
 // Missed is like Overdue for a request whose client has given up. It compares with the median, because the late
 // responses that patient clients get during a fault do not make that wait acceptable.
-func (t *Table) Missed(k Kind, wait time.Duration, suspect bool) bool { return t.beyond(0.5, k, wait, suspect) }
+func (t *Table) Missed(k Kind, wait time.Duration, suspect bool) bool {
+	return t.beyond(0.5, k, wait, suspect)
+}
 
 func (t *Table) beyond(share float64, k Kind, wait time.Duration, suspect bool) bool {
 	if wait < MinWait {

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/server/internal/facts"
 	"github.com/forestall/forestall/server/internal/statetest"
 	"github.com/forestall/forestall/server/scheduler"
 )
@@ -22,7 +23,8 @@ func TestHealthAlertsMatchWhatClientsGet(t *testing.T) {
 		"hung":               {seen: scheduler.Observation{FailingFrom: both, Unreachable: true}, want: "GroupDown"},
 		"cut off":            {seen: scheduler.Observation{PassingFrom: both[:1], FailingFrom: both[1:], Unreachable: true}, want: "GroupDown", network: true},
 		"full disk":          {seen: scheduler.Observation{PassingFrom: both, Fault: forestall.FaultNoSpace}, want: "GroupDown"},
-		"clients get errors": {seen: scheduler.Observation{PassingFrom: both, Rejecting: true}, want: "GroupDown"},
+		"clients get errors": {seen: scheduler.Observation{PassingFrom: both, Service: facts.Service{Down: true, Lost: 90}}, want: "GroupDown"},
+		"a bad client":       {seen: scheduler.Observation{PassingFrom: both, Rejecting: true}, want: "InstanceUnhealthy"},
 		"broken probe":       {seen: scheduler.Observation{Inconclusive: "wrong password"}, want: "ProbeInconclusive"},
 	} {
 		c.seen.Running, c.seen.At = "yes", statetest.Noon

@@ -63,7 +63,7 @@ type Monitor struct {
 	notifier     *notifier
 	clear        clearGroups
 	surveyed     surveyResult
-	outages outages
+	outages      outages
 	pendingSince map[string]time.Time // since when each alert's condition has held, by key
 	results      chan scanResult      // the latest result that has not been committed
 }

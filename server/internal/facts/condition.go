@@ -176,7 +176,9 @@ func (c Condition) Failing() bool { return c.Reach >= Overloaded }
 
 // Hangs reports whether the resource has not stopped, but does not serve although its
 // agent reports.
-func (c Condition) Hangs() bool { return (c.Reach == Unresponsive || c.Stuck) && !c.Silent && !c.Down() }
+func (c Condition) Hangs() bool {
+	return (c.Reach == Unresponsive || c.Stuck) && !c.Silent && !c.Down()
+}
 
 // Copy is a resource of a group with its condition. Resource is nil if there is no such resource.
 type Copy struct {

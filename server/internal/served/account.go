@@ -38,7 +38,9 @@ type Account struct {
 }
 
 // Calm returns how long a resource must serve for an incident to end.
-func Calm(tolerance time.Duration) time.Duration { return min(max(tolerance, 10*time.Second), time.Minute) }
+func Calm(tolerance time.Duration) time.Duration {
+	return min(max(tolerance, 10*time.Second), time.Minute)
+}
 
 // limit is the Sum that three tolerated stalls in quick succession stay below.
 func (a *Account) limit() time.Duration { return a.Tolerance*5/2 + 2*slack }

@@ -18,29 +18,33 @@ const (
 type Requests struct {
 	At time.Time // of the latest outcome
 
-	done, lost float64
-	peak       float64 // the highest value of done while nearly nothing was lost
-	doneAt     time.Time
-	surge      bool
+	sent, done, lost float64
+	peak             float64 // the highest value of done while nearly nothing was lost
+	doneAt           time.Time
+	waiting          int // sent since At
+	surge            bool
 }
 
-// Add records further outcomes. An overdue request counts as lost, so lost is negative when it completes after
+// Add records further requests and outcomes. An overdue request counts as lost, so lost is negative when it completes after
 // all. Likewise, done is negative when a session that was opened turns out to be lost.
-func (q *Requests) Add(done, lost int, at time.Time) {
+func (q *Requests) Add(sent, done, lost int, at time.Time) {
 	if done == 0 && lost == 0 {
+		q.waiting += sent
 		return
 	}
 	age := max(0, at.Sub(q.At).Seconds())
 	left := math.Exp(-age / window.Seconds())
 	q.At, q.done, q.lost, q.peak = at, q.done*left+float64(done), q.lost*left+float64(lost), q.peak*math.Exp(-age/peakMemory.Seconds())
-	if done > 0 {
+	if q.sent, q.waiting = q.sent*left+float64(sent+q.waiting), 0; done > 0 {
 		q.doneAt = at
 	}
 	const burst = 2 // requests that may arrive together by chance
-	switch demand := q.done + q.lost; {
-	case q.Lost() < Noise:
-		q.peak, q.surge = max(q.peak, min(q.done, demand)), false
-	case demand <= q.peak:
+	demand := max(q.sent, q.done+q.lost)
+	if q.Lost() < Noise {
+		q.peak = max(q.peak, min(q.done, demand))
+	}
+	switch {
+	case demand <= q.peak+burst:
 		q.surge = false
 	case q.peak > 0 && demand > q.peak/(1-Noise)+burst && q.Saturated():
 		q.surge = true
@@ -61,7 +65,8 @@ func (q *Requests) Current(now time.Time) bool { return now.Sub(q.At) <= window 
 // Saturated reports whether the resource completes about as much as it ever has.
 func (q *Requests) Saturated() bool { return q.done >= max(1, q.peak*(1-Noise)) }
 
-// Overloaded reports whether the loss began with more demand than the resource has served, and that demand lasts.
+// Overloaded reports whether the demand has exceeded what the resource has ever served while it was saturated, and
+// still does.
 func (q *Requests) Overloaded(now time.Time) bool { return q.surge && now.Sub(q.doneAt) < collapseFor }
 
 // Resume forgets the requests that were lost to a stall that has ended.

@@ -21,4 +21,3 @@ else
 	exit 2
 fi
 `
-

@@ -120,7 +120,7 @@ type assessment struct {
 	now               time.Time
 
 	holdsData bool // its group is a replicated database
-	ladder // set for an active instance that is not healthy
+	ladder         // set for an active instance that is not healthy
 }
 
 // newAssessment returns the inputs for r. spec must have its defaults.

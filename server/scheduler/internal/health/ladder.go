@@ -24,6 +24,7 @@ const (
 
 // ladder holds what the steps after a switchover could do for a group.
 type ladder struct {
+	movable     bool      // the group has a standby
 	replaceable bool      // a standby runs or can start, and its promotion loses no more than the spec accepts
 	lossless    bool      // that standby is a database's, and has every acknowledged write
 	migrates    bool      // a restart would cost a VM its memory
@@ -39,6 +40,7 @@ func ladderOf(g *forestall.Group, spec *forestall.GroupSpec, op *forestall.Opera
 	l.replaceable = spec.WriterPolicy == forestall.Multi && fsm.FreshStart(*spec)
 	for i := range members {
 		m := &members[i]
+		l.movable = l.movable || m.Role == forestall.RoleStandby
 		if is := m.is(); facts.Eligibility(&m.Resource, op.ID).OK && is.Observed && !is.Silent && !is.Failing() && !m.seen.Service.Down {
 			held := slices.Contains(g.Sync.Held.Members, m.ID)
 			accepted := can.Sync.Standbys == 0 && facts.LeastLoss(&can) <= facts.AcceptedLoss(&spec.Policy) && !is.Behind && !m.Lagging
@@ -70,10 +72,14 @@ func (p *assessment) escalation() string {
 		return ""
 	case loss.Compared, is.Silent && p.replaceable, needsNothing && p.seen.Failure == forestall.ProbeNoSession:
 		deadline = 0
+	case failsOver && p.lossless && loss.Cause == facts.ByLink && (!loss.Constant || p.seen.Failure == forestall.ProbeNoConnection):
+		deadline = 0 // a switchover would need the link that loses packets
 	case !failsOver && (!is.Hangs() || !p.automatic(forestall.Restart)):
 		return ""
 	case loss.Errors:
 		deadline = situation.DependencyWait
+	case !p.movable:
+		deadline = 0
 	}
 	if p.now.Sub(loss.DueSince) < deadline {
 		return ""

@@ -163,19 +163,19 @@ type Status struct {
 	// FixedPort is true unless two instances can listen on one host.
 	FixedPort bool `json:"fixed_port,omitempty"`
 
-	Epoch         uint64               `json:"epoch"`
-	Operation     *RunningOperation    `json:"operation,omitempty"`
-	FreshStart    bool                 `json:"fresh_start,omitempty"`    // see fsm.FreshStart
-	EarlyDefaults bool                 `json:"early_defaults,omitempty"` // see forestall.Group.KeepsEarlyDefaults
-	RestartsCrashes bool `json:"restarts_crashes,omitempty"` // see forestall.Group.RestartsCrashes
-	Routed        bool                 `json:"routed"`                   // the group has had an active instance
-	MovedAt       time.Time            `json:"moved_at,omitzero"`
-	CoolDownUntil time.Time            `json:"cool_down_until,omitzero"`
-	DrilledAt     time.Time            `json:"drilled_at,omitzero"`
-	Held          forestall.SyncSet    `json:"held,omitzero"`      // standbys that hold every acknowledged write
-	Artifact      string               `json:"artifact,omitempty"` // release for new instances
-	Recovery      string               `json:"recovery,omitempty"` // cause of a state recovery that no operator has accepted yet
-	NextID        forestall.ResourceID `json:"next_id"`            // unused ID for a new resource
+	Epoch           uint64               `json:"epoch"`
+	Operation       *RunningOperation    `json:"operation,omitempty"`
+	FreshStart      bool                 `json:"fresh_start,omitempty"`      // see fsm.FreshStart
+	EarlyDefaults   bool                 `json:"early_defaults,omitempty"`   // see forestall.Group.KeepsEarlyDefaults
+	RestartsCrashes bool                 `json:"restarts_crashes,omitempty"` // see forestall.Group.RestartsCrashes
+	Routed          bool                 `json:"routed"`                     // the group has had an active instance
+	MovedAt         time.Time            `json:"moved_at,omitzero"`
+	CoolDownUntil   time.Time            `json:"cool_down_until,omitzero"`
+	DrilledAt       time.Time            `json:"drilled_at,omitzero"`
+	Held            forestall.SyncSet    `json:"held,omitzero"`      // standbys that hold every acknowledged write
+	Artifact        string               `json:"artifact,omitempty"` // release for new instances
+	Recovery        string               `json:"recovery,omitempty"` // cause of a state recovery that no operator has accepted yet
+	NextID          forestall.ResourceID `json:"next_id"`            // unused ID for a new resource
 
 	Revision int                `json:"revision,omitempty"` // process configuration for new instances
 	Pending  *forestall.Version `json:"pending,omitempty"`  // applied, but not rolled out yet

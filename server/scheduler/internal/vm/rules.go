@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/forestall/forestall/api/forestall"
-"github.com/forestall/forestall/server/internal/facts"
+	"github.com/forestall/forestall/server/internal/facts"
 	"github.com/forestall/forestall/server/scheduler/internal/guards"
 	"github.com/forestall/forestall/server/scheduler/internal/placement"
 	"github.com/forestall/forestall/server/scheduler/internal/situation"
