@@ -65,7 +65,8 @@ func (s *Store) observeDiversion(r *resource, seen *scheduler.Observation, now t
 	// The load of an instance that serves what it can would overload the others too.
 	overloaded := seen.ErrorsSince.IsZero() && (loss.Cause == facts.ByLoad || r.clients.requests.Overloaded(now) ||
 		now.Sub(r.clients.servedAt) <= reportTimeout && r.clients.requests.Lost() < mostLost)
-	r.diverted = r.multi && !r.standby && (runs && fails && !overloaded || r.service.trial.diverts() || loss.Compared && loss.Constant)
+	blocked := loss.Constant && (!loss.DueSince.IsZero() || loss.Cause == facts.ByRequest)
+	r.diverted = r.multi && !r.standby && (runs && fails && !overloaded || r.service.trial.diverts() || blocked)
 	r.works = runs && (len(seen.PassingFrom) > 0 || overloaded) && (seen.Ready || !r.standby) && loss.DueSince.IsZero()
 	seen.StandsIn = r.standsIn && r.works && now.Sub(r.clients.servedAt) <= TTL && r.clients.requests.Lost() < mostLost
 }

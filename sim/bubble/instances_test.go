@@ -37,7 +37,7 @@ func (l *rolloutLab) instanceOn(host string) forestall.ResourceID {
 }
 
 func withAutonomy(a forestall.Autonomy) func(*forestall.GroupSpec) {
-	return func(s *forestall.GroupSpec) { s.Policy.Autonomy = a }
+	return func(s *forestall.GroupSpec) { *s = withManualRestarts(*s); s.Policy.Autonomy = a }
 }
 
 func TestScaleOutDoesNotWaitForAnOperatorsRepair(t *testing.T) {

@@ -276,7 +276,7 @@ func TestOperationsSurviveLeaderLossAtEveryStep(t *testing.T) {
 func runAllOperations(l *leaderLosses) {
 	c := l.c
 	c.t.Helper()
-	carrier := placed(c, manualSpec("shop"))
+	carrier := placed(c, withManualRestarts(manualSpec("shop")))
 	l.settle()
 	ask := func(kind forestall.OperationKind) *forestallpb.StartOperationRequest {
 		return &forestallpb.StartOperationRequest{Group: "shop", Kind: string(kind)}

@@ -139,3 +139,9 @@ func TestHealthyGroupIsNotMoved(t *testing.T) {
 		}
 	})
 }
+
+// withManualRestarts returns s without the default restart of a crashed process.
+func withManualRestarts(s forestall.GroupSpec) forestall.GroupSpec {
+	s.Policy.AutonomyFor = map[forestall.OperationKind]forestall.Autonomy{forestall.Restart: forestall.Recommend}
+	return s
+}

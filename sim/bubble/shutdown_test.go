@@ -100,7 +100,7 @@ func TestShutdownWithoutHandOverStopsAndResumes(t *testing.T) {
 		return func(c *Cluster) {
 			s := c.Group("db").Spec
 			s.Policy.Autonomy = a
-			c.Apply(s)
+			c.Apply(withManualRestarts(s))
 		}
 	}
 	for name, x := range map[string]struct {

@@ -99,7 +99,7 @@ func TestFormerPrimaryRejoinsAsStandby(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c, data := upWithWrites(t)
-		first := placed(c, database("db"))
+		first := placed(c, withManualRestarts(database("db")))
 		q := operationRequest(forestall.PreProvision)
 		q.Environment = "west"
 		c.Order(q)
@@ -167,7 +167,7 @@ func TestReleasedGroupKeepsAcceptingWrites(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				c, data := upWithWrites(t)
-				first := placed(c, database("db"))
+				first := placed(c, withManualRestarts(database("db")))
 				Call(c, c.API.DeleteGroup, &forestallpb.DeleteGroupRequest{Id: "db", Disposition: how})
 				c.Until(5*time.Second, "end of the group", func() bool { _, there := c.State().Group("db"); return !there })
 				time.Sleep(3 * longLease)
@@ -214,7 +214,7 @@ func TestWriterMoveIsSafeUnderLeaderLossAtEveryStep(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				c, data := upWithWrites(t)
-				placed(c, database("db"))
+				placed(c, withManualRestarts(database("db")))
 				q := operationRequest(forestall.PreProvision)
 				q.Environment = "west"
 				c.Order(q)

@@ -15,13 +15,14 @@ func TestAgentRestartsOnlyWhatTheLeaderWouldWhileTheServersAreDown(t *testing.T)
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, Config{OneServer: true})
 		c.start()
-		restarts := map[forestall.GroupID]bool{"shop": true}
+		restarts := map[forestall.GroupID]bool{"shop": true, "default": true}
 		instances := map[forestall.GroupID]forestall.Resource{}
 		for id, change := range map[forestall.GroupID]func(*forestall.GroupSpec){
-			"shop":     func(*forestall.GroupSpec) {},
-			"paused":   func(*forestall.GroupSpec) {},
-			"observed": func(s *forestall.GroupSpec) { s.Policy.Autonomy = forestall.Recommend },
-			"writer":   func(s *forestall.GroupSpec) { s.WriterPolicy = forestall.Single },
+			"shop":    func(*forestall.GroupSpec) {},
+			"paused":  func(*forestall.GroupSpec) {},
+			"default": func(s *forestall.GroupSpec) { s.Policy.Autonomy = forestall.Recommend },
+			"manual":  func(s *forestall.GroupSpec) { *s = withManualRestarts(*s) },
+			"writer":  func(s *forestall.GroupSpec) { s.WriterPolicy = forestall.Single },
 		} {
 			s := spec(id)
 			s.Standbys, s.Listen.Address = nil, fmt.Sprint("127.0.0.1:", 8080+len(instances))

@@ -65,9 +65,9 @@ func assessGroup(s fsm.State, v situation.View, g *forestall.Group, op *forestal
 			continue
 		}
 		a := newAssessment(r, &spec, v, holds, now)
-		// The faults of a group that should be stopped, and of a quarantined worker, are ignored. Their health
-		// still expires, because a healthy resource keeps its lost host from being fenced.
-		a.inMaintenance = a.inMaintenance || stopping || r.Phase == forestall.Quarantine && spec.IsWorker()
+		// The faults of a group that should be stopped, and of a quarantined worker, are ignored. The loss
+		// of their host is not, because a healthy resource keeps its lost host from being fenced.
+		a.inMaintenance = a.inMaintenance || stopping && !a.is().Silent || r.Phase == forestall.Quarantine && spec.IsWorker()
 		a.writerUnconfirmed = !writing
 		a.neededForFailover = !writing && r.Role == forestall.RoleStandby && mayBecomeWriter(s, &a)
 		all = append(all, a)
