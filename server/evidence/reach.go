@@ -57,7 +57,6 @@ type reach struct {
 	serial    bool      // one slow command blocks all clients
 	busyAt    time.Time // it last ran without responding to its agent
 
-	checks     []string // the signals of probes that do not act as a database client
 	startLimit time.Duration
 
 	multi      bool               // several instances may be active
@@ -77,7 +76,7 @@ func (r *reach) describe(m forestall.Resource, spec forestall.GroupSpec, members
 	r.serial, r.holdsData, r.watched = can.SingleThreaded, can.HoldsData, can.FixedMembers
 	r.selfSufficient = r.watched && spec.WriterPolicy == forestall.Multi && !can.RoleCommands && (m.IsActive() || m.Tier == forestall.Hot)
 	r.runningWorker = (m.IsActive() || m.Role == forestall.RoleStandby && m.Tier == forestall.Hot) && spec.IsWorker()
-	r.startLimit, r.checks = spec.StartLimit(), r.checks[:0]
+	r.startLimit = spec.StartLimit()
 	l := spec.Listen
 	r.metered = l != nil && l.Protocol != "" && l.Protocol != forestall.ProtocolTCP && l.TLS != forestall.TLSPass
 	r.multi, r.drain, r.standsIn = spec.WriterPolicy == forestall.Multi, spec.Policy.DrainTimeout, mayStandIn(m, &spec, &can, members)
@@ -87,11 +86,6 @@ func (r *reach) describe(m forestall.Resource, spec forestall.GroupSpec, members
 	}
 	if !r.holdsData {
 		return
-	}
-	for _, p := range spec.Probes {
-		if p.Type != spec.Driver || len(p.Expect)+len(p.Options) > 0 {
-			r.checks = append(r.checks, "probe."+p.Name)
-		}
 	}
 	for _, other := range members {
 		if other.Node != m.Node {

@@ -72,10 +72,11 @@ func (s *Store) measure(id forestall.ResourceID, r *resource, seen *scheduler.Ob
 	}
 }
 
-// rejectsClients reports whether a database fails every new client, although its open sessions may work.
+// rejectsClients reports whether a database fails every new client, although its open sessions may work. An
+// error that only a probe gets, and not the status check, may concern just that probe.
 func (r *resource) rejectsClients(seen *scheduler.Observation) bool {
 	return seen.Fault != "" || r.holdsData && len(seen.PassingFrom) == 0 && slices.ContainsFunc(r.evidence, func(e forestall.Evidence) bool {
-		definite := e.Failure == forestall.ProbeNoSession || e.Failure == forestall.ProbeWrongResponse && !slices.Contains(r.checks, e.Signal)
+		definite := e.Failure == forestall.ProbeNoSession || e.Failure == forestall.ProbeWrongResponse && !seen.Ready
 		return definite && e.PassedBefore && e.Vantage == r.owner && slices.Contains(seen.FailingFrom, r.owner)
 	})
 }

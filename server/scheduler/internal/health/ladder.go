@@ -63,7 +63,7 @@ func (p *assessment) escalation() string {
 	}
 	loss, failsOver := p.seen.Service, p.replaceable && p.automatic(forestall.Failover)
 	needsNothing := failsOver && p.lossless && is.Failing()
-	if needsNothing && !p.movingSince.IsZero() && p.now.Sub(situation.Later(p.movingSince, p.seen.FailingSince)) >= facts.ConfirmFor {
+	if needsNothing && p.seen.Failure.TimedOut() && !p.movingSince.IsZero() && p.now.Sub(situation.Later(p.movingSince, p.seen.FailingSince)) >= facts.ConfirmFor {
 		return "it is too slow for its switchover, and a synchronous standby has every write"
 	}
 	deadline := moveWithin
