@@ -24,6 +24,7 @@ type positions struct {
 	// failedAt is when the primary was marked failed, or zero. blocked is true if no operation repairs it.
 	failedAt time.Time
 	blocked  bool
+	fenced   bool            // its fencing has begun, so it is no longer probed
 	stopped  bool            // its last report shows that it accepts no writes
 	cutOffAt time.Time       // its first report since no other node reaches it, or zero
 	window   []primaryReport // of the last recentWrites in which it could have clients, oldest first
@@ -40,6 +41,7 @@ func (p *positions) track(primary forestall.Resource, members []forestall.Resour
 	if primary.ID != "" && primary.ID != p.primary {
 		*p = positions{primary: primary.ID}
 	}
+	p.fenced = primary.ID == "" || primary.Phase == forestall.Fencing && primary.Health == forestall.HealthFailed
 	if p.failedAt, p.blocked = (time.Time{}), false; primary.Health == forestall.HealthFailed {
 		p.failedAt, p.blocked = primary.HealthSince, primary.Claim == ""
 	}
@@ -97,6 +99,8 @@ func (p *positions) mayHaveClients(r *resource, at time.Time) bool {
 	switch {
 	case r == nil:
 		return true
+	case p.fenced && !p.cutOffAt.IsZero():
+		return at.Sub(p.cutOffAt) > r.tolerance()+recentWrites && r.clients.activeAt.Sub(p.cutOffAt) > r.tolerance()
 	case r.unreachableSince.IsZero():
 		p.cutOffAt = time.Time{}
 		return true

@@ -27,12 +27,14 @@ type ladder struct {
 	movable     bool      // the group has a standby
 	replaceable bool      // a standby runs or can start, and its promotion loses no more than the spec accepts
 	lossless    bool      // that standby is a database's, and has every acknowledged write
+	stoppable   bool      // replacing the instance needs no power-off while its agent reports
 	migrates    bool      // a restart would cost a VM its memory
 	movingSince time.Time // start of the planner's running switchover, or zero
 }
 
 func ladderOf(g *forestall.Group, spec *forestall.GroupSpec, op *forestall.Operation, members []assessment) (l ladder) {
 	can := spec.Capabilities()
+	l.stoppable = can.Fenceable || spec.WriterPolicy == forestall.Multi
 	l.migrates = can.Migration != nil && spec.WriterPolicy != forestall.Multi
 	if op.Kind == forestall.Switchover && op.RequestedBy == fsm.ActorPlanner && op.State == forestall.Running && op.ForGroup == "" {
 		l.movingSince = op.StepSince
@@ -61,7 +63,7 @@ func (p *assessment) escalation() string {
 	if !p.IsActive() || !is.Observed || p.Phase == forestall.Fencing || p.migrates || is.Reach > facts.Overloaded {
 		return ""
 	}
-	loss, failsOver := p.seen.Service, p.replaceable && p.automatic(forestall.Failover)
+	loss, failsOver := p.seen.Service, p.replaceable && p.stoppable && p.automatic(forestall.Failover)
 	needsNothing := failsOver && p.lossless && is.Failing()
 	if needsNothing && p.seen.Failure.TimedOut() && !p.movingSince.IsZero() && p.now.Sub(situation.Later(p.movingSince, p.seen.FailingSince)) >= facts.ConfirmFor {
 		return "it is too slow for its switchover, and a synchronous standby has every write"
