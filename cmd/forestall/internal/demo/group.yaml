@@ -16,5 +16,7 @@ standbys:
   - {environment: west}
 policy:
   autonomy: ${autonomy}
+  autonomy_for:
+    restart: ${autonomy} # by default, the unprotected twin would be restarted too
   canary: {soak: ${soak}}
   ramp: {soak: ${soak}}
