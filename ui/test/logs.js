@@ -31,7 +31,7 @@ export async function readCrashedServiceLog(ui) {
     home: "west",
     standbys: [{ environment: "east" }],
     process: { command: [process.execPath, "-e", program, "${address}", trigger] },
-    policy: { drain_timeout: "1s", ramp: { steps: [100] } },
+    policy: { autonomy_for: { restart: "recommend" }, drain_timeout: "1s", ramp: { steps: [100] } },
     probes: [{ name: "home", type: "http", http: { path: "/" } }],
   };
   await writeFile(file, stringify(spec));
