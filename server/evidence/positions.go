@@ -24,7 +24,6 @@ type positions struct {
 	// failedAt is when the primary was marked failed, or zero. blocked is true if no operation repairs it.
 	failedAt time.Time
 	blocked  bool
-	fenced   bool            // its fencing has begun, so it is no longer probed
 	stopped  bool            // its last report shows that it accepts no writes
 	cutOffAt time.Time       // its first report since no other node reaches it, or zero
 	window   []primaryReport // of the last recentWrites in which it could have clients, oldest first
@@ -41,7 +40,6 @@ func (p *positions) track(primary forestall.Resource, members []forestall.Resour
 	if primary.ID != "" && primary.ID != p.primary {
 		*p = positions{primary: primary.ID}
 	}
-	p.fenced = primary.ID == "" || primary.Phase == forestall.Fencing && primary.Health == forestall.HealthFailed
 	if p.failedAt, p.blocked = (time.Time{}), false; primary.Health == forestall.HealthFailed {
 		p.failedAt, p.blocked = primary.HealthSince, primary.Claim == ""
 	}
@@ -67,11 +65,8 @@ func (s *Store) notePositions(g *group, o forestall.Observed) {
 			own.Replayed = d.Replayed
 		}
 		if o.Granted.Primary.Known() && g.primarySilent(o.At) && p.mayHaveClients(s.resources[p.primary], o.At) {
-			for id, each := range p.standbys {
-				each.Primary = each.Primary.Max(o.Granted.Primary)
-				if o.At.Sub(g.progress[id].advancedAfter) > recentWrites { // until then, even the oldest grant is recent
-					each.Required = each.Required.Max(o.Granted.Required)
-				}
+			for _, each := range p.standbys {
+				each.Required, each.Primary = each.Required.Max(o.Granted.Required), each.Primary.Max(o.Granted.Primary)
 			}
 		}
 	case o.Resource != g.primary:
@@ -99,8 +94,6 @@ func (p *positions) mayHaveClients(r *resource, at time.Time) bool {
 	switch {
 	case r == nil:
 		return true
-	case p.fenced && !p.cutOffAt.IsZero():
-		return at.Sub(p.cutOffAt) > r.tolerance()+recentWrites && r.clients.activeAt.Sub(p.cutOffAt) > r.tolerance()
 	case r.unreachableSince.IsZero():
 		p.cutOffAt = time.Time{}
 		return true
