@@ -24,21 +24,17 @@ const (
 
 // ladder holds what the steps after a switchover could do for a group.
 type ladder struct {
-	movable     bool      // the group has a standby
-	replaceable bool      // a standby runs or can start, and its promotion loses no more than the spec accepts
-	lossless    bool      // that standby is a database's, and has every acknowledged write
-	stoppable   bool      // replacing the instance needs no power-off while its agent reports
-	migrates    bool      // a restart would cost a VM its memory
-	movingSince time.Time // start of the planner's running switchover, or zero
+	movable     bool // the group has a standby
+	replaceable bool // a standby runs or can start, and its promotion loses no more than the spec accepts
+	lossless    bool // that standby is a database's, and has every acknowledged write
+	stoppable   bool // replacing the instance needs no power-off while its agent reports
+	migrates    bool // a restart would cost a VM its memory
 }
 
 func ladderOf(g *forestall.Group, spec *forestall.GroupSpec, op *forestall.Operation, members []assessment) (l ladder) {
 	can := spec.Capabilities()
 	l.stoppable = can.Fenceable || spec.WriterPolicy == forestall.Multi
 	l.migrates = can.Migration != nil && spec.WriterPolicy != forestall.Multi
-	if op.Kind == forestall.Switchover && op.RequestedBy == fsm.ActorPlanner && op.State == forestall.Running && op.ForGroup == "" {
-		l.movingSince = op.StepSince
-	}
 	l.replaceable = spec.WriterPolicy == forestall.Multi && fsm.FreshStart(*spec)
 	for i := range members {
 		m := &members[i]
@@ -64,15 +60,11 @@ func (p *assessment) escalation() string {
 		return ""
 	}
 	loss, failsOver := p.seen.Service, p.replaceable && p.stoppable && p.automatic(forestall.Failover)
-	needsNothing := failsOver && p.lossless && is.Failing()
-	if needsNothing && p.seen.Failure.TimedOut() && !p.movingSince.IsZero() && p.now.Sub(situation.Later(p.movingSince, p.seen.FailingSince)) >= facts.ConfirmFor {
-		return "it is too slow for its switchover, and a synchronous standby has every write"
-	}
 	deadline := moveWithin
 	switch {
 	case !is.Losing, loss.Lost < worthStopping && !loss.Compared:
 		return ""
-	case loss.Compared, is.Silent && p.replaceable, needsNothing && p.seen.Failure == forestall.ProbeNoSession:
+	case loss.Compared, is.Silent && p.replaceable, failsOver && p.lossless && is.Failing() && p.seen.Failure == forestall.ProbeNoSession:
 		deadline = 0
 	case failsOver && p.lossless && loss.Cause == facts.ByLink && (!loss.Constant || p.seen.Failure == forestall.ProbeNoConnection):
 		deadline = 0 // a switchover would need the link that loses packets
