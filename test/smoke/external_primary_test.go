@@ -76,7 +76,12 @@ postgres:
 		t.Errorf("a read before the cutover returned %q", got)
 	}
 	copies, _ := filepath.Glob(filepath.Join(dir, "w1/resources/*/data"))
-	must(t, s.command("pg_ctl", "stop", "-m", "immediate", "-D", copies[0]))
+	const senders = "SELECT sum(pid) FROM pg_stat_replication"
+	before := psql(external, senders)
+	must(t, s.command("pg_ctl", "stop", "--no-wait", "-m", "immediate", "-D", copies[0])) // it would mistake the restarted server for the old one
+	if err := local.Until(t.Context(), time.Minute, "the crash", func(context.Context) (bool, error) { return psql(external, senders) != before, nil }); err != nil {
+		t.Fatal(err)
+	}
 	awaitCopies("the restart of a crashed copy")
 
 	cutOver := []string{"group", "failover", "db", "--yes"}
