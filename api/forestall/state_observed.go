@@ -42,6 +42,8 @@ type Observed struct {
 	VM VMInfo `json:"vm,omitzero"`
 	// Paused is why a virtual machine is paused. It is empty if it is not.
 	Paused PauseCause `json:"paused,omitempty"`
+	// NoGuests is true if the state of a virtual machine is unknown, but its host runs no QEMU process.
+	NoGuests bool `json:"no_guests,omitempty"`
 	// Unreplayed is true if a standby may have more log on disk than it reports, because it is
 	// stopped, does not respond, or is replaying the log that it had when it started.
 	Unreplayed bool `json:"unreplayed,omitempty"`

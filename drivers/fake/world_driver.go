@@ -380,7 +380,7 @@ func (d nodeDriver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Obs
 		return o, nil
 	}
 	if err := d.checkHypervisor(ref); err != nil {
-		return forestall.Observed{Resource: ref.Resource, Running: "unknown", ReadyWhy: err.Error()}, nil
+		return forestall.Observed{Resource: ref.Resource, Running: "unknown", ReadyWhy: err.Error(), NoGuests: d.noGuests()}, nil
 	}
 	timedOut := t.checkTimesOut(ctx)
 	if o.Address, o.Epoch = t.Address, t.epoch; t.PID != 0 {

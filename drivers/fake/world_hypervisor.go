@@ -22,6 +22,16 @@ func (d nodeDriver) checkHypervisor(ref drivers.Ref) error {
 	return nil
 }
 
+// noGuests reports whether no VM runs on this node. The caller holds d.mu.
+func (d nodeDriver) noGuests() bool {
+	for _, i := range d.placed {
+		if i.Location == d.node && i.PID != 0 && i.workload.spec.Libvirt != nil {
+			return false
+		}
+	}
+	return true
+}
+
 func (d nodeDriver) FreeMemory(context.Context) (int64, error) {
 	total, known := d.memory.Load(d.node)
 	if !known {

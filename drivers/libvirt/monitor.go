@@ -50,7 +50,19 @@ func (d *Driver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Observ
 	if o.Ready = err == nil; err != nil {
 		o.ReadyWhy = err.Error()
 	}
+	o.NoGuests = o.Running == "unknown" && o.PIDs == 0 && noGuests()
 	return o, nil
+}
+
+// noGuests reports whether this host is known to run no QEMU process. With hidepid, other users' processes are
+// invisible, including the first.
+func noGuests() bool {
+	guests, err := procset.Find(func(p procset.Proc) bool {
+		name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", p.PID)) // it may have exited
+		return bytes.HasPrefix(name, []byte("qemu-system")) || bytes.HasSuffix(name, []byte("kvm\n"))
+	})
+	_, hidden := os.ReadFile("/proc/1/comm")
+	return err == nil && hidden == nil && len(guests) == 0
 }
 
 // observe fills in o, and returns why the VM is not ready. dialed has the result of a connection to

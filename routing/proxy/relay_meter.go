@@ -15,6 +15,7 @@ type relayMeter struct {
 	*meter
 	connected time.Time
 	timed     bool    // the first request's latency is recorded; a server's greeting may precede that request
+	logsIn    int     // the number of further responses that may belong to a MySQL login
 	result    outcome // of the connection
 }
 
@@ -82,12 +83,15 @@ func (m *relayMeter) onResponse(chunk []byte) {
 			}
 			m.end(outcomeOf(status), now)
 			m.settle(outcomeOf(status).forBalancer(), now)
-		case first && refusesSession(chunk):
+		case first && refusesSession(chunk), m.logsIn > 0 && lacksConnections(chunk):
+			m.open = true
 			m.fail(serverError, now)
 		case first && status == 0:
 			m.usual.Served(m.kind, m.longest, now)
 		}
-		m.open = false
+		if m.open, m.logsIn = false, max(0, m.logsIn-1); first && !asked {
+			m.logsIn = 3
+		}
 		m.settle(balance.Answered, now)
 	})
 }
@@ -104,6 +108,11 @@ func statusIn(response []byte) int {
 func refusesSession(b []byte) bool {
 	mysqlError := len(b) > 6 && int(b[0])|int(b[1])<<8 == len(b)-4 && b[2] == 0 && b[3] == 0 && b[4] == 0xff
 	return mysqlError || bytes.HasPrefix(b, []byte("-ERR max number of clients")) || bytes.HasPrefix(b, []byte("-LOADING "))
+}
+
+// lacksConnections reports whether b is MySQL's error 1040. MariaDB sends it only after it has read the user's name.
+func lacksConnections(b []byte) bool {
+	return len(b) > 6 && int(b[0]) == len(b)-4 && bytes.HasPrefix(b[4:], []byte{0xff, 0x10, 0x04})
 }
 
 // fail records the outcome of the open request as that of the connection. The caller holds m.mu.

@@ -18,8 +18,6 @@ const (
 	trialAfter, trialFor, trialLosses = 2 * time.Second, 3 * time.Second, 4
 	// sharedAtMost is how long a loss that has followed the workload rules out another repair.
 	sharedAtMost = time.Hour
-	// longestTransfer is how long a response that advances may block all other requests.
-	longestTransfer = 5 * time.Minute
 )
 
 // trial diverts the requests of an instance to other members, for comparison.
@@ -45,13 +43,15 @@ func (s *Store) attribute(g *group, id forestall.ResourceID, r *resource, seen *
 	case recent(m.linkAt):
 		m.trial = trial{}
 		return facts.ByLink, false
+	case r.onlyLeaderChecks(seen) && !recent(c.lostAt):
+		return facts.ByObserver, false
 	case c.requests.Overloaded(now):
 		m.trial = trial{}
 		return facts.ByLoad, false
 	}
 	compared = s.compare(g, r, now)
 	switch {
-	case s.blockedByRequest(g, id, r, now):
+	case s.blockedByRequest(g, id, r, now) && (!shared || c.transfers(now)):
 		return facts.ByRequest, compared
 	case compared:
 		return facts.ByInstance, true
@@ -62,10 +62,27 @@ func (s *Store) attribute(g *group, id forestall.ResourceID, r *resource, seen *
 		return facts.ByObserver, false
 	case r.holdsData, recent(c.slowAt), seen.Failure == forestall.ProbeBusy:
 		return facts.ByLoad, false
-	case c.endedAt.Before(m.Since) && m.Outage < longestTransfer: // an open request may be a long poll
+	case c.endedAt.Before(m.Since) && m.Outage < facts.LongestTransfer: // an open request may be a long poll
 		return facts.ByRequest, false
 	}
 	return facts.ByInstance, false
+}
+
+// moveHelps reports whether another member would serve the clients that r loses without a fault of its own. Either
+// a transfer occupies its only worker, or all routers with clients reach a standby, but not r.
+func (s *Store) moveHelps(g *group, r *resource, cause facts.Culprit, now time.Time) bool {
+	if cause == facts.ByRequest {
+		return r.multi && r.clients.transfers(now) && !s.covered(g, r)
+	}
+	return cause == facts.ByObserver && now.Sub(r.clients.lostAt) <= TTL && s.anyOther(g, r, func(other *resource) bool {
+		for n, router := range r.clients.routers {
+			idle := now.Sub(latest(router.doneAt, router.lostAt)) > clientMemory
+			if !idle && (!slices.Contains(r.failingFrom, n) || !other.path[n] || slices.Contains(other.failingFrom, n)) {
+				return false
+			}
+		}
+		return other.standby && other.works
+	})
 }
 
 // compare runs a trial while r loses requests that another member could take. It reports whether they were served
@@ -99,7 +116,7 @@ func (s *Store) compare(g *group, r *resource, now time.Time) bool {
 func (s *Store) othersLose(g *group, id forestall.ResourceID, r *resource, now time.Time) bool {
 	m := &r.service
 	maps.DeleteFunc(g.lostAt, func(_ forestall.ResourceID, at time.Time) bool { return now.Sub(at) > 3*served.Calm(m.Tolerance) })
-	if r.address != "" && m.Sum >= m.Tolerance && m.linkAt.Before(m.Since) && r.observed.Running != "no" {
+	if r.address != "" && m.Sum >= max(m.Tolerance*2/3, facts.ConfirmFor) && m.linkAt.Before(m.Since) && r.observed.Running != "no" {
 		g.lostAt[id] = m.LostAt
 	}
 	for other := range g.lostAt {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/internal/traffic"
+	"github.com/forestall/forestall/server/internal/facts"
 	"github.com/forestall/forestall/server/internal/served"
 )
 
@@ -36,6 +37,7 @@ type clients struct {
 
 	lostAt       time.Time // a request failed or became overdue
 	endedAt      time.Time // one failed, or its client gave up
+	gaveUpAt     time.Time // the latter
 	lastError    time.Time // one got a server error
 	unfamiliarAt time.Time // one did whose kind has never been served
 }
@@ -106,6 +108,7 @@ func (r *resource) noteOutcomes(node forestall.NodeID, before, e *forestall.Endp
 	mark(&router.lostAt, at, lost > 0)
 	mark(&c.lostAt, at, lost > 0)
 	mark(&c.endedAt, at, more.Lost() > 0)
+	mark(&c.gaveUpAt, at, more.Unanswered > 0)
 	mark(&c.lastError, at, more.Errors > 0 && lost > 0 && !r.holdsData)
 	mark(&c.unfamiliarAt, at, more.Errors > 0 && unfamiliar > 0)
 	mark(&c.servedAt, began, more.Served > 0)
@@ -131,7 +134,7 @@ func (c *clients) sparesRouter(since time.Time) bool {
 
 // transfers reports whether a response advances. An endless one must not hide a hang.
 func (c *clients) transfers(now time.Time) bool {
-	return now.Sub(c.advancedAt) <= reportTimeout && now.Sub(c.respondedAt) < longestTransfer
+	return now.Sub(c.advancedAt) <= reportTimeout && now.Sub(c.respondedAt) < facts.LongestTransfer
 }
 
 // waitsSince reports whether a request that was sent to the resource by the given time still waits

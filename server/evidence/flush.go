@@ -41,6 +41,8 @@ type progress struct {
 	// the reports of the standby or the primary, that is long before Flush.At.
 	advancedAfter time.Time
 	targetAt      time.Time // when the primary reported target
+
+	resumed [2]time.Time // after its last two stalls, latest first
 }
 
 // Flush returns the flush progress of a standby.
@@ -78,6 +80,9 @@ func (g *group) noteFlush(o forestall.Observed) {
 	// A ready standby is within the lag limit, so any advance of its replication position counts
 	// as progress.
 	case g.streams(d) && (!d.Received.Less(p.target) || known && o.Ready && p.highest.Less(d.Received)):
+		if min(o.At.Sub(p.At), g.writtenAt.Sub(p.At)) > 2*stalledAfter {
+			p.resumed = [2]time.Time{o.At, p.resumed[0]}
+		}
 		p.Flush, p.advancedAfter = Flush{Flushing: true, At: o.At}, p.targetAt
 		p.target, p.targetAt = g.written, g.writtenAt
 	case d == nil && o.Running != "no": // it may still flush while it cannot be queried
@@ -105,7 +110,8 @@ func (g *group) streams(d *forestall.DataState) bool {
 // observeReplication adds a standby's flush progress to seen.
 func (g *group) observeReplication(r *resource, seen *scheduler.Observation, now time.Time) {
 	flush := g.progress[r.observed.Resource]
-	if seen.Ready {
+	period := flush.resumed[0].Sub(flush.resumed[1])
+	if seen.Flapping = period < dropAfter && now.Sub(flush.resumed[0]) < period; seen.Ready {
 		seen.Stalled = flush.Stalled
 		return
 	}

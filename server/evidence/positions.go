@@ -22,12 +22,13 @@ const (
 type positions struct {
 	primary forestall.ResourceID
 	// failedAt is when the primary was marked failed, or zero. blocked is true if no operation repairs it.
-	failedAt time.Time
-	blocked  bool
-	stopped  bool            // its last report shows that it accepts no writes
-	cutOffAt time.Time       // its first report since no other node reaches it, or zero
-	window   []primaryReport // of the last recentWrites in which it could have clients, oldest first
-	standbys map[forestall.ResourceID]*standbyPositions
+	failedAt  time.Time
+	blocked   bool
+	stopped   bool            // its last report shows that it accepts no writes
+	cutOffAt  time.Time       // its first report since no other node reaches it, or zero
+	countedAt time.Time       // the last report with a position that counted
+	window    []primaryReport // of the last recentWrites in which it could have clients, oldest first
+	standbys  map[forestall.ResourceID]*standbyPositions
 }
 
 type standbyPositions struct {
@@ -40,8 +41,10 @@ func (p *positions) track(primary forestall.Resource, members []forestall.Resour
 	if primary.ID != "" && primary.ID != p.primary {
 		*p = positions{primary: primary.ID}
 	}
-	if p.failedAt, p.blocked = (time.Time{}), false; primary.Health == forestall.HealthFailed {
+	if p.blocked = false; primary.Health == forestall.HealthFailed {
 		p.failedAt, p.blocked = primary.HealthSince, primary.Claim == ""
+	} else if primary.ID != "" {
+		p.failedAt = time.Time{}
 	}
 	for i := range members {
 		switch m := &members[i]; {
@@ -64,14 +67,17 @@ func (s *Store) notePositions(g *group, o forestall.Observed) {
 		if d != nil && (own.Replayed.Less(d.Replayed) || g.streams(d) && o.Ready && d.Received.Contains(own.Primary)) {
 			own.Replayed = d.Replayed
 		}
-		if o.Granted.Primary.Known() && g.primarySilent(o.At) && p.mayHaveClients(s.resources[p.primary], o.At) {
+		// Probes need a moment to show that a silent primary is cut off. The agent repeats these positions.
+		if o.Granted.Primary.Known() && o.At.Sub(g.writtenAt) > TTL && p.mayHaveClients(s.resources[p.primary], true, o.At) {
+			p.countedAt = o.At
 			for _, each := range p.standbys {
 				each.Required, each.Primary = each.Required.Max(o.Granted.Required), each.Primary.Max(o.Granted.Primary)
 			}
 		}
 	case o.Resource != g.primary:
 	case d != nil && d.Role == forestall.RoleWriter:
-		if p.stopped = false; d.Received.Known() && p.mayHaveClients(s.resources[p.primary], o.At) {
+		if p.stopped = false; d.Received.Known() && p.mayHaveClients(s.resources[p.primary], false, o.At) {
+			p.countedAt = o.At
 			p.window = slices.DeleteFunc(append(p.window, primaryReport{d.Received, o.At}), func(r primaryReport) bool {
 				return o.At.Sub(r.at) > recentWrites+reportInterval || d.Received.Less(r.position)
 			})
@@ -90,14 +96,17 @@ func (s *Store) notePositions(g *group, o forestall.Observed) {
 // mayHaveClients reports whether the writes of the primary r count. While no other node reaches it, its own
 // probes keep writing, which must not prevent its failover. That takes about the tolerance. If it is
 // delayed, the writes count again unless the primary has failed and no router sees a client.
-func (p *positions) mayHaveClients(r *resource, at time.Time) bool {
-	switch {
-	case r == nil:
+// silent is true if the leader has lost it too, which confirms the probes.
+func (p *positions) mayHaveClients(r *resource, silent bool, at time.Time) bool {
+	if r == nil {
 		return true
-	case r.unreachableSince.IsZero():
+	}
+	switch cutOff := !r.unreachableSince.IsZero() || silent && !r.unreachedSince.IsZero(); {
+	case !p.cutOffAt.IsZero() && (cutOff || !p.failedAt.IsZero()): // it is not probed while it is being fenced
+	case !cutOff, r.unreachedSince.Sub(p.countedAt) > TTL: // this position may include writes from before the cut
 		p.cutOffAt = time.Time{}
 		return true
-	case p.cutOffAt.IsZero():
+	default:
 		p.cutOffAt = at
 	}
 	return at.Sub(p.cutOffAt) > r.tolerance()+recentWrites && (p.failedAt.IsZero() || at.Sub(r.clients.activeAt) <= recentWrites)

@@ -18,6 +18,7 @@ type asyncPair struct {
 	maxLag         forestall.Bytes
 	second, writes int
 	written, has   uint64
+	granted        forestall.StandbyPositions
 	legacy         bool // the feature version stores no positions
 }
 
@@ -29,6 +30,7 @@ const (
 	primaryCutOff
 	standbySilent
 	standbyStalled
+	probesFail
 )
 
 func newAsyncPair(t *testing.T) *asyncPair {
@@ -60,7 +62,7 @@ func (p *asyncPair) run(seconds int, faults pairFault) *asyncPair {
 		report := func(r forestall.Resource, offset uint64) {
 			position := forestall.Position{Timeline: 1, Offset: offset}
 			d := &forestall.DataState{Role: r.Role, Source: "10.0.0.1:5432", Received: position, Replayed: position}
-			p.leader.Report(r.Node, now, nil, []forestall.Observed{{Resource: r.ID, At: now, Running: "yes", Ready: true, Data: d}}, nil)
+			p.leader.Report(r.Node, now, nil, []forestall.Observed{{Resource: r.ID, At: now, Running: "yes", Ready: true, Data: d, Granted: p.granted}}, nil)
 		}
 		if p.leader.Tick(p, now); faults&primaryLost == 0 {
 			p.written += 100
@@ -70,6 +72,9 @@ func (p *asyncPair) run(seconds int, faults pairFault) *asyncPair {
 		}
 		if faults&primaryCutOff != 0 {
 			p.leader.resources["shop-1"].unreachableSince = now
+		}
+		if faults&probesFail != 0 {
+			p.leader.Report("north-1", now, []forestall.Evidence{{Resource: "shop-1", Signal: "probe.write", Value: 1, PassedBefore: true, At: now, TTL: forestall.Duration(TTL)}}, nil, nil)
 		}
 		if faults&(primarySilent|primaryLost) == 0 {
 			report(p.resources[0], p.written)

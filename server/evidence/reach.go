@@ -1,6 +1,7 @@
 package evidence
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -45,9 +46,11 @@ type reach struct {
 
 	dialedAt         time.Time // the leader's last TCP check
 	connectedAt      time.Time // its last success
+	refusedSince     time.Time // its first failure since
 	firewalled       bool      // it failed while another node's probes passed
 	advancedAt       time.Time // the replication position last changed
 	unreachableSince time.Time
+	unreachedSince   time.Time // the same, before a second observer has confirmed it
 
 	// watched is true if the resource keeps running without its agent. selfSufficient is true if
 	// it can also serve traffic without that agent.
@@ -138,7 +141,7 @@ func (s *Store) Dials(now time.Time) map[forestall.ResourceID]string {
 	for id, r := range s.resources {
 		switch {
 		case r.address == "" || r.runningWorker:
-		case !r.connectedAt.IsZero() && (!r.failingSince.IsZero() || s.node(r.owner).notReporting(now)):
+		case !r.connectedAt.IsZero() && (!r.failingSince.IsZero() || r.leaderRefused(now) || r.link.inDoubt(now) || now.Before(r.checkedUntil) && !r.holdsData || s.node(r.owner).notReporting(now)):
 			due[id] = r.address
 		case routine < maxRoutineDials && now.Sub(r.dialedAt) >= dialEvery*time.Duration(1+len(s.resources)/2000):
 			due[id], routine = r.address, routine+1
@@ -156,9 +159,11 @@ func (s *Store) Dialed(id forestall.ResourceID, connected bool, at time.Time) {
 		return
 	}
 	if connected {
-		r.connectedAt, r.firewalled = at, false
-	} else if failing, passing, _ := s.probeResults(r, at); len(failing) == 0 && len(passing) > 0 && at.Sub(r.connectedAt) > TTL && r.service.Since.IsZero() {
-		r.firewalled = true
+		r.connectedAt, r.refusedSince, r.firewalled = at, time.Time{}, false
+	} else {
+		failing, passing, _ := s.probeResults(r, at)
+		r.refusedSince = cmp.Or(r.refusedSince, at) // at the start of an outage, the probes have not failed yet
+		r.firewalled = r.firewalled || len(failing) == 0 && len(passing) > 0 && at.Sub(r.refusedSince) > TTL && r.service.Since.IsZero()
 	}
 	r.dialedAt = at
 }
@@ -194,6 +199,9 @@ func (s *Store) confirm(g *group, r *resource, seen *scheduler.Observation, now 
 	}
 	s.checkHeartbeat(r, seen, now)
 	reached := remote || r.respondsRemotely(seen, now)
+	if r.unreachedSince = cmp.Or(r.unreachedSince, now); reached || witnesses == 0 {
+		r.unreachedSince = time.Time{}
+	}
 	cutOff := r.address != "" && !reached && witnesses > 0 && witnesses+len(seen.Confirmed) >= max(2, r.policy.Observers)
 	seen.Unreachable = cutOff || clients || seen.Silent && refused && !reached
 	seen.Isolated = s.isolated(r, seen, cutOff, refused, now)

@@ -105,8 +105,9 @@ func (in *intake) addEvidence(e forestall.Evidence, compact *calmForecast) {
 	}
 	r.supersede(&e)
 	r.put(&e, compact)
-	if e.At.After(old.At) { // do not count a repeated result
+	if e.At.After(old.At) && isProbeResult(e.Signal) { // do not count a repeated result
 		r.countProbe(e)
+		r.noteProbe(&e, &old, in.now)
 	}
 	if in.from == r.owner {
 		r.noteReport(e.At)
@@ -196,7 +197,7 @@ func (r *resource) accepts(from forestall.NodeID, signal string) bool {
 // countProbe counts a probe result toward the resource's availability. Results from before it
 // first became ready are ignored.
 func (r *resource) countProbe(e forestall.Evidence) {
-	if !isProbeResult(e.Signal) || r.readyAt.IsZero() {
+	if r.readyAt.IsZero() {
 		return
 	}
 	r.probed++

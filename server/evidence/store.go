@@ -135,6 +135,7 @@ type resource struct {
 	// A confirmation reads only the fields above, which share a few cache lines.
 	reach
 	observed     forestall.Observed
+	link         link
 	committedAt  time.Time // time of its agent's last successful test commit
 	progressedAt time.Time // its agent last saw it complete work
 	passedAt     time.Time // a node's probes last passed while another's failed

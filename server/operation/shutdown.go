@@ -6,6 +6,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/facts"
 )
 
 // shutdownDrain is the longest drain of a source whose host is shutting down.
@@ -18,6 +19,9 @@ func (r run) effectivePolicy() forestall.Policy {
 	if Planned(r.op.Kind) && (r.shuttingDown(r.src.Node) || r.s.LeavesImpaired(r.op)) {
 		p.Canary.WarmUp, p.Canary.Soak, p.Canary.Weight, p.Ramp.Soak, p.Ramp.Steps = 0, 0, 100, 0, []int{100}
 		p.DrainTimeout = min(p.DrainTimeout, forestall.Duration(shutdownDrain))
+		if e := r.v.Seen[r.src.ID].Evidence; e != nil && e.Transfers && !r.shuttingDown(r.src.Node) {
+			p.DrainTimeout = forestall.Duration(facts.LongestTransfer)
+		}
 	}
 	return p
 }

@@ -72,7 +72,9 @@ func desiredSyncSet(p forestall.SyncPolicy, writer forestall.Resource, all []for
 		case m.Standby.NoSync && flushing: // its rule has changed, and it stays until it is replaced
 			unfit = append(unfit, m.ID)
 		case isReplicating(m) && (flushing || ordered && !s.Flush.Stalled):
-			if !ordered && changed.After(primary.At) {
+			// Each further stall would block commits for the policy's delay again.
+			flaps := p.Degrades && !member && s.Evidence != nil && s.Evidence.Flapping
+			if !ordered && (changed.After(primary.At) || flaps) {
 				continue
 			}
 			fit = append(fit, m.ID)
@@ -81,7 +83,7 @@ func desiredSyncSet(p forestall.SyncPolicy, writer forestall.Resource, all []for
 		case member && flushing && isHotStandby(m):
 			unfit = append(unfit, m.ID)
 		case !ordered && (committed.Index > 0 || m.Role != forestall.RoleStandby): // attempts to add others do not restart the delay
-		case s.Flush.Stalled:
+		case s.Flush.Stalled, ordered && !v.Confirmed[m.ID].IsZero():
 			left = append(left, s.Flush.At)
 		case !s.UnreachedSince.IsZero() && s.UnreachedSince.Before(changed): // noticing the loss does not restart the delay
 			left = append(left, latest(s.UnreachedSince, s.Flush.At))

@@ -57,10 +57,11 @@ func (r run) fenceLostHost() Step {
 }
 
 // unmanageable reports whether the VM fails its probes on all nodes, while its agent reports but cannot find out
-// its state. An agent that has just returned may be about to.
+// its state. An agent that has just returned may be about to. No guest must run there, because it may be a working one
+// that Forestall does not manage, or the VM in a reboot.
 func (r run) unmanageable() bool {
 	seen := r.v.Seen[r.src.ID]
-	return seen.Running == "unknown" && seen.Failing && !r.justReturned(r.src.Node)
+	return seen.Running == "unknown" && seen.Failing && seen.Report != nil && seen.Report.NoGuests && !r.justReturned(r.src.Node)
 }
 
 // avoidKill returns the step to take instead of telling a reporting agent to destroy the VM, or nil.
@@ -70,7 +71,7 @@ func (r run) avoidKill() *Step {
 	current := seen.At.After(r.op.CreatedAt)
 	d, _ := r.s.Decision(r.op.Decision)
 	switch {
-	case r.op.Manual != nil, current && seen.Running == "no":
+	case r.op.Manual != nil, current && seen.Running == "no", d.Class == fsm.ClassImpaired:
 		return nil
 	case current && d.Class == fsm.ClassLostStorage && r.v.Guest == forestall.GuestFailing:
 		return nil

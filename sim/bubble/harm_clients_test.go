@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/drivers/fake"
 )
 
 const (
@@ -33,6 +34,7 @@ const (
 // experience is what the clients of one group got. Times count from the start of the clients.
 type experience struct {
 	failed  []time.Duration // start of each request on a new connection that was not served
+	shed    []time.Duration // when a request of a surge was not served
 	cuts    []time.Duration // when a working session, or its open request, was cut
 	kills   int             // active processes that were killed; a VM loses its memory
 	slowest time.Duration   // of the served requests
@@ -79,17 +81,16 @@ func (c *groupClients) failedWithin(d time.Duration) bool {
 	return len(c.got.failed) > 0 && slices.Max(c.got.failed) > time.Since(c.began)-d
 }
 
-// dial connects through the router or, if the group has none, to an active instance.
+// dial connects through the router or, if the group has none, to the active instances in turn.
 func (c *groupClients) dial(ctx context.Context) (net.Conn, error) {
 	if l := c.spec.Listen; l != nil {
 		return c.Net.Host(clientLocation).DialContext(ctx, "mem", fmt.Sprint(c.router, ":", listenPort(l.Address)))
 	}
-	for _, i := range c.instances(c.spec.ID) {
-		if i.Active {
-			return c.dialInstance(ctx, clientLocation, i.Address)
-		}
+	active := slices.DeleteFunc(c.instances(c.spec.ID), func(i fake.Instance) bool { return !i.Active })
+	if len(active) == 0 {
+		return nil, syscall.EHOSTUNREACH
 	}
-	return nil, syscall.EHOSTUNREACH
+	return c.dialInstance(ctx, clientLocation, active[int(time.Since(c.began)/requestEvery)%len(active)].Address)
 }
 
 func (c *groupClients) sendRequests() {

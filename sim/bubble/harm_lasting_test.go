@@ -62,7 +62,7 @@ func generateIncident(seed uint64) incident {
 	return in
 }
 
-// flap makes a fault come and go for the length of the incident. No outage reaches the tolerance.
+// flap makes a fault come and go for the length of the incident. No outage reaches the first group's tolerance.
 func (r *incidentRun) flap(f partialFault) {
 	tolerance := tolerancesOf(r.groups[0].GroupSpec).tolerance
 	f.kind = map[faultKind]faultKind{flappingLink: hostIsolation, periodicStall: cpuStall}[f.kind]
@@ -71,6 +71,15 @@ func (r *incidentRun) flap(f partialFault) {
 		r.pass(tolerance * 7 / 10)
 		r.alter(func() { r.count(f, -1) })
 	}
+}
+
+// repetitions returns how often the fault hits a group. Each flap counts if the group does not tolerate it.
+func (in incident) repetitions(g groupPlan) int {
+	first := tolerancesOf(in.groups[0].GroupSpec).tolerance
+	if (in.fault == flappingLink || in.fault == periodicStall) && first*7/10 > tolerated(tolerancesOf(g.GroupSpec).tolerance) {
+		return int(in.lasts / (first * 11 / 10))
+	}
+	return in.times
 }
 
 // suffers reports whether a fault of the first group is present in a process. A restart ends it.
@@ -129,8 +138,8 @@ func (c *groupClients) sendOthers() {
 	case badClient, demandSurge:
 		path := map[faultKind]string{badClient: brokenPage, demandSurge: page}[kind]
 		c.repeat(requestEvery/time.Duration(3*surgeCapacity*len(c.active[c.spec.ID])), func() {
-			if c.has(kind) {
-				c.request(path)
+			if c.has(kind) && !c.request(path) && kind == demandSurge {
+				c.record(&c.got.shed, time.Now())
 			}
 		})
 	case longDownload:

@@ -68,7 +68,7 @@ func (c comparison) lies(g groupPlan, o incidentOutcome, under forestall.Autonom
 	if len(got.raised) > 1 {
 		add("repeated alert")
 	}
-	if len(got.raised) > 0 && len(got.failed) == 0 && got.slowest < 2*time.Second+incidentTick && len(got.cuts) == 0 {
+	if len(got.raised) > 0 && len(got.failed)+len(got.shed) == 0 && got.slowest < 2*time.Second+incidentTick && len(got.cuts) == 0 {
 		add("false alert")
 	}
 	return all

@@ -62,7 +62,7 @@ func probeWorld(ctx context.Context, w *fake.World, from string, t probes.Target
 	<-ctx.Done()
 	if t.Group.Kind == forestall.Network && t.Group.External != nil {
 		responds := func(e forestall.ExternalEndpoint) bool { return w.Request(from, e.Address) == fake.Response }
-		if !slices.ContainsFunc(t.Group.External.Endpoints, responds) {
+		if impaired.Unobservable || !slices.ContainsFunc(t.Group.External.Endpoints, responds) {
 			return probes.Result{Verdict: probes.Inconclusive, Took: t.Spec.Timeout.D(), Reason: "no device of the group responds"}
 		}
 	}

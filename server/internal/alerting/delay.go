@@ -38,6 +38,9 @@ func sustained(current []forestall.Alert, since map[string]time.Time, now time.T
 		if !known {
 			from = now
 		}
+		if a.Name == GroupDown && !a.Since.IsZero() {
+			from = a.Since
+		}
 		if now.Sub(from) >= max(minDuration(a.Name), wait(a)) {
 			out, from = append(out, a), time.Time{} // a longer wait must not end an alert that is firing
 		}

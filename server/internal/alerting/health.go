@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/server/fsm"
@@ -28,7 +29,7 @@ func (in ruleInput) healthAlerts(g forestall.Group) (out []forestall.Alert) {
 		out = append(out, forestall.Alert{Name: name, Severity: severity, Group: g.Spec.ID, Summary: summary})
 	}
 	var troubles, blind []string
-	served := false
+	served, began := false, time.Time{} // began is set if a further delay would make the alert late
 	for _, r := range in.state.ResourcesOf(g.Spec.ID) {
 		if _, held := in.state.HoldAt(in.now, forestall.Maintenance, g.Spec.ID, r.ID); held || in.justRestarting(g, r.ID) || in.stoppedOnPurpose(g, &r) {
 			served = served || r.IsActive()
@@ -43,6 +44,9 @@ func (in ruleInput) healthAlerts(g forestall.Group) (out []forestall.Alert) {
 			serves, why := facts.Serves(&r, &seen, in.now)
 			// An incident lasts until the instance has served for a while.
 			serves = serves && (seen.Service.Lost < relapseAbove || !in.isFiring(GroupDown, g))
+			if loss := seen.Service; loss.Down && loss.GivenUp && in.now.Sub(loss.Since) >= 2*g.Spec.Tolerance()-minDuration(GroupDown) {
+				began = seen.Service.Since
+			}
 			if served = served || serves; why != "" {
 				troubles = append(troubles, why)
 			}
@@ -51,14 +55,45 @@ func (in ruleInput) healthAlerts(g forestall.Group) (out []forestall.Alert) {
 	if blind != nil {
 		add(probeInconclusive, "warning", strings.Join(blind, "; "))
 	}
+	if r, since := in.repairedLate(g); r != "" {
+		served, began, troubles = false, since, append(troubles, string(r)+" failed, and has just been replaced")
+	}
 	switch why := strings.Join(troubles, "; "); {
 	case served && why != "":
 		add(instanceUnhealthy, "warning", why)
 	case served, in.beingRestored(g) && !in.isFiring(GroupDown, g):
 	case why != "" || withoutInstance(g) != "":
-		add(GroupDown, "critical", fmt.Sprintf("%s is down: %s", g.Spec.ID, cmp.Or(why, withoutInstance(g))))
+		add(GroupDown, "critical", fmt.Sprintf("%s is down: %s%s", g.Spec.ID, cmp.Or(why, withoutInstance(g)), in.nextStep(g)))
+		out[len(out)-1].Since = began
 	}
 	return out
+}
+
+// repairedLate returns the only instance of a group without a router, and the start of its outage, if that has just
+// ended after about twice the tolerance. With a short tolerance, the alert's delay would hide such an outage.
+func (in ruleInput) repairedLate(g forestall.Group) (id forestall.ResourceID, since time.Time) {
+	const unseen = 1500 * time.Millisecond // from the fault until the next probe is sent
+	if g.Spec.Listen != nil || in.isFiring(GroupDown, g) {
+		return "", since
+	}
+	working := 0
+	for _, r := range in.state.ResourcesOf(g.Spec.ID) {
+		switch seen := in.view.Seen[r.ID]; {
+		case r.IsActive() && !seen.Service.Down:
+			working++
+		case r.IsActive(), r.Health != forestall.HealthFailed, r.PhaseSince.Before(r.HealthSince), in.now.Sub(r.PhaseSince) > 2*unseen:
+		case seen.Service.Lost >= relapseAbove && !seen.FailingSince.IsZero() && seen.ErrorsSince.IsZero():
+			for _, p := range g.Spec.WithDefaults().EffectiveProbes() {
+				if sent := seen.FailingSince.Add(-p.Timeout.D()); r.PhaseSince.Sub(sent) >= 2*g.Spec.Tolerance()-unseen {
+					id, since = r.ID, sent
+				}
+			}
+		}
+	}
+	if working > 1 {
+		return "", since
+	}
+	return id, since
 }
 
 // stoppedOnPurpose reports whether r has stopped as its spec asks, or is being stopped.

@@ -85,7 +85,7 @@ func ConditionOf(r *forestall.Resource, holdsData bool, seen *Observation, now t
 	erring := c.Reach == Overloaded && !seen.ErrorsSince.IsZero() && now.Sub(seen.ErrorsSince) >= ConfirmFor
 	c.Losing = r.IsActive() && !c.Down() && c.Reach <= Overloaded && !seen.Service.DueSince.IsZero()
 	c.Stuck = c.Losing && seen.Service.Cause == ByInstance && (seen.Service.Constant || seen.Service.Compared) && seen.Fault == ""
-	c.Impaired = c.Runs() && c.Reach <= Overloaded && (seen.Fault != "" || erring || c.Losing)
+	c.Impaired = c.Runs() && c.Reach <= Overloaded && (seen.Fault != "" || erring || c.Losing || seen.Service.MoveHelps)
 	if !seen.Silent {
 		c.Paused = seen.Paused
 	}

@@ -86,6 +86,10 @@ type Observation struct {
 	// Stalled is true if it is a standby that reports being ready but has stopped receiving the
 	// primary's log. A standby notices a link that drops packets only after a timeout.
 	Stalled bool `json:"stalled,omitempty"`
+	// Transfers is true if one response advances, while the instance completes no other request.
+	Transfers bool `json:"transfers,omitempty"`
+	// Flapping is true for a standby whose replication has stalled twice, until it has outlasted their interval.
+	Flapping bool `json:"flapping,omitempty"`
 	// CaughtUp is true if it is a standby that is not ready but lacks at most the primary's last 10 s of writes.
 	CaughtUp bool `json:"caught_up,omitempty"`
 	// Behind is true if it is a standby whose position does not prove that it lacks only recent writes.

@@ -20,6 +20,10 @@ type Service struct {
 	Down bool `json:"down,omitempty"`
 	// DueSince is since when a repair is due: the loss exceeds the tolerance, and is the resource's own.
 	DueSince time.Time `json:"due_since,omitzero"`
+	// MoveHelps is true if the loss is not its own, but a switchover would end it. It never justifies a kill.
+	MoveHelps bool `json:"move_helps,omitempty"`
+	// GivenUp is true if clients have just stopped waiting for a response.
+	GivenUp bool `json:"given_up,omitempty"`
 	// Constant is true if it has not served its clients in between.
 	Constant bool `json:"constant,omitempty"`
 	// Compared is true if another member has served the same requests.
@@ -44,7 +48,7 @@ const (
 var advice = map[Culprit]string{
 	ByInstance: "check its log and its host",
 	ByLink:     "the network link of its host is unreliable",
-	ByObserver: "only some routers are affected; check their hosts and network paths",
+	ByObserver: "only some observers have that loss; check their hosts and network paths",
 	ByShared:   "another member has the same loss; check their dependencies, the release and the clients",
 	ByLoad:     "it still completes work; check its load, its connection limit and its dependencies",
 	ByRequest:  "it is busy with a long request; add workers or instances",
@@ -54,6 +58,9 @@ var advice = map[Culprit]string{
 func (s Service) Describe() string {
 	return fmt.Sprintf("has recently failed %d %% of its requests; %s", s.Lost, advice[s.Cause])
 }
+
+// LongestTransfer is how long a response that advances may block all other requests.
+const LongestTransfer = 5 * time.Minute
 
 // busyFor is how long a long command or request may block a resource before it counts as down.
 const busyFor = 10 * time.Second
@@ -67,6 +74,8 @@ func Serves(r *forestall.Resource, seen *Observation, now time.Time) (serves boo
 	switch {
 	case is.Impaired && seen.Fault != "":
 		return false, fmt.Sprintf("%s cannot store writes: %s", r.ID, seen.FaultWhy)
+	case seen.Service.MoveHelps:
+		return false, fmt.Sprintf("%s %s", r.ID, seen.Service.Describe())
 	case is.Reach == Isolated, seen.Unreachable && worksLocally:
 		return seen.ClientsServed, fmt.Sprintf("%s works on its own host, but is unreachable from other hosts; check the network and firewall of %s", r.ID, r.Node)
 	case r.Health == forestall.HealthFailed:

@@ -23,6 +23,9 @@ func BackOff(k *situation.Group, p situation.Proposal) forestall.Guard {
 	if s.Count > 0 && k.Running(m) && p.Destination != nil && p.Destination.Tier != forestall.Hot {
 		delay = max(delay, situation.HangDelayFirst) // no probe can show that this destination is better
 	}
+	if s.Count > 0 && k.SharesHang(m) {
+		delay = max(delay, k.DependencyWait(s.Count-1))
+	}
 	if delay == 0 {
 		return situation.NewGuard(name, true, "no repeated failovers", "", "")
 	}

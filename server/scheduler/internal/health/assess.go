@@ -73,8 +73,9 @@ func assessGroup(s fsm.State, v situation.View, g *forestall.Group, op *forestal
 		all = append(all, a)
 	}
 	for i := range all {
-		if all[i].IsActive() && all[i].Health != forestall.Healthy {
-			all[i].ladder = ladderOf(g, &spec, op, all)
+		if all[i].IsActive() && all[i].is().Losing {
+			all[i].ladder = ladderOf(s, g, &spec, &all[i], all)
+			all[i].held = situation.Held(&all[i].Resource, holds)
 		}
 	}
 	return all
@@ -120,7 +121,7 @@ type assessment struct {
 	now               time.Time
 
 	holdsData bool // its group is a replicated database
-	ladder         // set for an active instance that is not healthy
+	ladder         // set for an active instance that loses service
 }
 
 // newAssessment returns the inputs for r. spec must have its defaults.

@@ -28,24 +28,43 @@ type ladder struct {
 	replaceable bool // a standby runs or can start, and its promotion loses no more than the spec accepts
 	lossless    bool // that standby is a database's, and has every acknowledged write
 	stoppable   bool // replacing the instance needs no power-off while its agent reports
+	held        bool // a pause blocks those steps
 	migrates    bool // a restart would cost a VM its memory
 }
 
-func ladderOf(g *forestall.Group, spec *forestall.GroupSpec, op *forestall.Operation, members []assessment) (l ladder) {
+// ladderOf returns the ladder for source, one of the members of g.
+func ladderOf(s fsm.State, g *forestall.Group, spec *forestall.GroupSpec, source *assessment, members []assessment) (l ladder) {
 	can := spec.Capabilities()
 	l.stoppable = can.Fenceable || spec.WriterPolicy == forestall.Multi
-	l.migrates = can.Migration != nil && spec.WriterPolicy != forestall.Multi
 	l.replaceable = spec.WriterPolicy == forestall.Multi && fsm.FreshStart(*spec)
+	if l.migrates = can.Migration != nil && spec.WriterPolicy != forestall.Multi; l.migrates {
+		l.replaceable = can.SharedStorage && failedMigrations(s, source) >= situation.MigrationAttempts
+		return l
+	}
+	all := make([]facts.Member, len(members))
+	for i := range members {
+		all[i] = facts.Member{Resource: &members[i].Resource, Seen: members[i].seen}
+	}
 	for i := range members {
 		m := &members[i]
 		l.movable = l.movable || m.Role == forestall.RoleStandby
-		if is := m.is(); facts.Eligibility(&m.Resource, op.ID).OK && is.Observed && !is.Silent && !is.Failing() && !m.seen.Service.Down {
-			held := slices.Contains(g.Sync.Held.Members, m.ID)
-			accepted := can.Sync.Standbys == 0 && facts.LeastLoss(&can) <= facts.AcceptedLoss(&spec.Policy) && !is.Behind && !m.Lagging
-			l.replaceable, l.lossless = l.replaceable || held || accepted, l.lossless || held
+		if is := m.is(); facts.Eligibility(&m.Resource, g.Operation).OK && is.Observed && !is.Silent && !is.Failing() && !m.seen.Service.Down {
+			loss := facts.LossOf(facts.PromotionOf(spec, facts.RecordOf(s, *g), all, all[i], m.now)).Kind
+			l.replaceable, l.lossless = l.replaceable || loss <= facts.AcceptedLoss(&spec.Policy), l.lossless || can.HoldsData && loss == facts.LossNone
 		}
 	}
 	return l
+}
+
+// failedMigrations counts the migrations that have failed to end the current incident of a VM.
+func failedMigrations(s fsm.State, vm *assessment) (count int) {
+	for op := range s.History(vm.Group) {
+		failed := op.State == forestall.Undone || op.State == forestall.FailedOperation
+		if op.Kind == forestall.Migrate && failed && op.CreatedAt.After(vm.seen.Service.Since) {
+			count++
+		}
+	}
+	return count
 }
 
 func (p *assessment) automatic(kind forestall.OperationKind) bool {
@@ -56,7 +75,7 @@ func (p *assessment) automatic(kind forestall.OperationKind) bool {
 // step can follow, because a failed instance cannot be switched over.
 func (p *assessment) escalation() string {
 	is := p.is()
-	if !p.IsActive() || !is.Observed || p.Phase == forestall.Fencing || p.migrates || is.Reach > facts.Overloaded {
+	if !p.IsActive() || !is.Observed || p.Phase == forestall.Fencing || p.held || is.Reach > facts.Overloaded {
 		return ""
 	}
 	loss, failsOver := p.seen.Service, p.replaceable && p.stoppable && p.automatic(forestall.Failover)
@@ -64,6 +83,10 @@ func (p *assessment) escalation() string {
 	switch {
 	case !is.Losing, loss.Lost < worthStopping && !loss.Compared:
 		return ""
+	case p.migrates:
+		if !p.replaceable || !p.automatic(forestall.Failover) || loss.Cause != facts.ByLink || p.Claim != "" && p.Health != forestall.HealthFailed {
+			return ""
+		}
 	case loss.Compared, is.Silent && p.replaceable, failsOver && p.lossless && is.Failing() && p.seen.Failure == forestall.ProbeNoSession:
 		deadline = 0
 	case failsOver && p.lossless && loss.Cause == facts.ByLink && (!loss.Constant || p.seen.Failure == forestall.ProbeNoConnection):

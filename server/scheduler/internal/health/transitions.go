@@ -87,7 +87,7 @@ func (p *assessment) degradation() (t fsm.Transition) {
 	case p.inMaintenance:
 	case p.is().Impaired && p.seen.Fault != "":
 		t = p.to(fsm.TriggerDegrade, forestall.HealthDegraded, "it cannot store writes%s", situation.Because(p.seen.FaultWhy))
-	case p.is().Losing:
+	case p.is().Losing, p.is().Impaired && p.seen.Service.MoveHelps:
 		t = p.to(fsm.TriggerDegrade, forestall.HealthDegraded, "it %s", p.seen.Service.Describe())
 	case p.probesFailing():
 		t = p.to(fsm.TriggerDegrade, forestall.HealthDegraded, "probes fail from %s%s", facts.Names(p.seen.FailingFrom), p.livenessNote())

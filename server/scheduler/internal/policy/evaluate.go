@@ -188,7 +188,7 @@ func describeProvision(k *situation.Group, p situation.Proposal, d forestall.Dec
 	case p.Destination != nil && k.MultiWriter() && p.Consented:
 		return "activate " + string(d.Destination)
 	case p.Destination != nil:
-		return fmt.Sprintf("rejoin %s as a standby of %s", d.Destination, d.Source)
+		return fmt.Sprintf("rejoin %s as a standby of %s", d.Destination, cmp.Or(d.Source, "the external primary"))
 	case d.Node == "":
 		return fmt.Sprintf("provision %s (%s) in %s", d.Destination, d.Tier, d.Environment)
 	}

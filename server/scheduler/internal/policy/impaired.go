@@ -15,7 +15,9 @@ func leaveImpaired(k *situation.Group) situation.Proposal {
 	m := k.Source
 	p := situation.Proposal{Act: true, Repair: true, Kind: forestall.Switchover, Source: m, Why: fmt.Sprintf("%s is impaired: %s", m.ID, cmp.Or(m.Seen.FaultWhy, m.Seen.FailureWhy))}
 	p.Destination = guards.BestOf(k, usableStandbys(k, m), p)
-	if m.Seen.Fault == "" && k.Condition(m).Losing {
+	if m.Seen.Service.MoveHelps {
+		p.Why = fmt.Sprintf("%s %s", m.ID, m.Seen.Service.Describe())
+	} else if m.Seen.Fault == "" && k.Condition(m).Losing {
 		p.Why = k.Failure()
 	} else if m.Seen.Fault == "" && m.Seen.ErrorsSince.Sub(k.In.Status.MovedAt) < situation.SettleTime(k.Policy) {
 		p.Act, p.Why = false, p.Why+"; that began right after the last move, so another would not help; check the workload and its probes"

@@ -121,8 +121,8 @@ func restartDelay(k *situation.Group) time.Duration {
 		return min(situation.RetryAfter<<min(max(n-k.Policy.OnFailure.Restarts, 0), 10), situation.OutageDelayMax)
 	case k.Can.HoldsData:
 		return situation.DatabaseHungFor
-	case slices.ContainsFunc(slices.Concat(k.Active, k.Standbys, k.Unready, k.FailedStandbys), func(m *situation.Member) bool { return m != k.Source && k.FailsAlike(m) }):
-		return min(situation.DependencyWait<<min(n, 10), situation.HangDelayMax)
+	case k.SharesHang(k.Source), slices.ContainsFunc(slices.Concat(k.Active, k.Standbys, k.Unready, k.FailedStandbys), func(m *situation.Member) bool { return m != k.Source && k.FailsAlike(m) }):
+		return k.DependencyWait(n)
 	case k.Source.RestartedAt.Before(k.Source.HealthSince):
 		return min(situation.HungFor<<min(max(n-k.Policy.OnFailure.Restarts, 0), 10), situation.HangDelayMax)
 	}

@@ -173,6 +173,17 @@ func (k *Group) FutileFailovers(m *Member) Streak {
 	return Streak{}
 }
 
+// SharesHang reports whether m runs without responding, as another member does or did just before.
+func (k *Group) SharesHang(m *Member) bool {
+	return k.Running(m) && m.Seen.Service.Cause == facts.ByShared && m.Seen.Failure.TimedOut() && !k.Can.HoldsData
+}
+
+// DependencyWait returns how long an instance whose fault may be a dependency's is left running after so many repairs.
+func (k *Group) DependencyWait(repairs int) time.Duration {
+	const tolerances = 12
+	return min(max(DependencyWait, tolerances*k.Policy.OnFailure.Grace.D())<<min(repairs, 10), HangDelayMax)
+}
+
 // Finishing reports whether the failed instance m may still complete a long request, which has
 // policy.drain_timeout from the start of the stall.
 func (k *Group) Finishing(m *Member) bool {

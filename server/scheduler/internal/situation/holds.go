@@ -13,6 +13,11 @@ func InMaintenance(r *forestall.Resource, holds []forestall.Hold, now time.Time)
 	})
 }
 
+// Held reports whether any of the holds applies to r.
+func Held(r *forestall.Resource, holds []forestall.Hold) bool {
+	return slices.ContainsFunc(holds, func(h forestall.Hold) bool { return holdCoversResource(h, r) })
+}
+
 // holdCoversResource reports whether the pause, maintenance or kill switch h applies to r.
 func holdCoversResource(h forestall.Hold, r *forestall.Resource) bool {
 	return h.Scope == forestall.ScopeFleet || h.Scope == forestall.ScopeGroup && h.Name == string(r.Group) ||

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/facts"
 	"github.com/forestall/forestall/server/scheduler/internal/guards"
 	"github.com/forestall/forestall/server/scheduler/internal/placement"
@@ -53,12 +54,22 @@ func NeedsRelocation(k *situation.Group) bool {
 	if is := k.Condition(m); is.Process == facts.ProcessUnknown && is.Reach == facts.Unresponsive { // its host can neither show nor restart it
 		return true
 	}
-	return k.Exited(m) && (f.Action == "move" || m.Restarts >= f.Restarts || k.Attempt(forestall.Restart).Failures > 0 ||
+	return cannotMigrate(k) || k.Exited(m) && (f.Action == "move" || m.Restarts >= f.Restarts || k.Attempt(forestall.Restart).Failures > 0 ||
 		slices.Contains(k.Attempt(forestall.Failover).Nodes, m.Node)) // it did not start after its failover
 }
 
 func RestartElsewhere(k *situation.Group) situation.Proposal {
-	return situation.Proposal{Act: true, Kind: forestall.Failover, Source: k.Source, Place: placement.VM(k, forestall.Failover, k.Source, "", ""), Why: k.Failure()}
+	p := situation.Proposal{Act: true, Kind: forestall.Failover, Source: k.Source, Place: placement.VM(k, forestall.Failover, k.Source, "", ""), Why: k.Failure()}
+	if cannotMigrate(k) {
+		p.Class, p.Why = fsm.ClassImpaired, p.Why+"; its migrations have failed"
+	}
+	return p
+}
+
+// cannotMigrate reports whether the VM loses its requests on an unreliable link, which has also ended its migrations.
+func cannotMigrate(k *situation.Group) bool {
+	m := k.Source
+	return k.Condition(m).Losing && m.Seen.Service.Cause == facts.ByLink && k.Attempt(forestall.Migrate).Failures >= situation.MigrationAttempts
 }
 
 // AwaitGuest takes no action on a failed guest whose VM still runs, because a reboot looks the

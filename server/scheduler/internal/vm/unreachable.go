@@ -34,7 +34,7 @@ func Unreachable(k *situation.Group) bool {
 // A constant loss at a guest that passes its probes would move with it.
 func LosesService(k *situation.Group) bool {
 	is := k.Condition(k.Source)
-	return is.Losing && !is.Stuck && is.Runs() && k.Reporting(k.Source) && reached(k.Source) && len(k.Standbys) == 0
+	return is.Losing && !k.Failed() && !is.Stuck && is.Runs() && k.Reporting(k.Source) && reached(k.Source) && len(k.Standbys) == 0
 }
 
 // LeaveHost live-migrates a VM for which LosesService holds, unless the loss has followed its last move.

@@ -1,0 +1,127 @@
+package evidence
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/server/scheduler"
+)
+
+// This file measures the loss on the network link of a resource's host.
+
+const (
+	// quickProbe is the duration of a local probe that rules out a slow instance as the reason why other nodes time out.
+	quickProbe = 250 * time.Millisecond
+	// burst is the number of simultaneous connections with which the leader measures packet loss. An outage or
+	// a stall fails all of them, and packet loss only some.
+	burst = 6
+)
+
+// link records which observers have missed a resource.
+type link struct {
+	slowAt                time.Time                      // its own node's probes last failed or were slow
+	missedAt, missedSince map[forestall.NodeID]time.Time // by a probing node or the leader: last, and without a pass since
+	doubtedAt             time.Time                      // another node's probe last began to time out, or passed again
+
+	connects float64   // the recent share of the leader's connections that succeed
+	lossyAt  time.Time // a part of a burst last failed
+}
+
+func (l *link) miss(n forestall.NodeID, at time.Time) {
+	if l.missedAt == nil {
+		l.missedAt, l.missedSince = map[forestall.NodeID]time.Time{}, map[forestall.NodeID]time.Time{}
+	}
+	l.missedAt[n], l.missedSince[n] = at, cmp.Or(l.missedSince[n], at)
+}
+
+// noteProbe records each result, because the next one may replace it before a view is taken.
+func (r *resource) noteProbe(e, previous *forestall.Evidence, now time.Time) {
+	l, failed := &r.link, e.Value >= 0.5
+	if e.Vantage == r.owner && (!r.watched || e.Failure != forestall.ProbeNoConnection) { // a watched one may be on another host
+		if failed || e.Measure > quickProbe.Seconds() {
+			l.slowAt = now
+		}
+		return
+	}
+	if failed {
+		l.miss(e.Vantage, now)
+	}
+	if (e.Failure == forestall.ProbeNoConnection) != (previous.Failure == forestall.ProbeNoConnection) {
+		l.doubtedAt = now
+	}
+}
+
+// inDoubt reports whether the leader should measure the packet loss.
+func (l *link) inDoubt(now time.Time) bool {
+	return now.Sub(l.doubtedAt) < 2*clientMemory && now.Sub(l.slowAt) >= clientMemory
+}
+
+// Connections returns how many simultaneous connections the leader's next TCP check of a resource should open.
+func (s *Store) Connections(id forestall.ResourceID, now time.Time) int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if r := s.resources[id]; r != nil && r.link.inDoubt(now) {
+		return burst
+	}
+	return 1
+}
+
+// DialedSome is like Dialed for a check with several connections.
+func (s *Store) DialedSome(id forestall.ResourceID, connected, of int, at time.Time) {
+	s.Dialed(id, connected > 0, at)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	r := s.resources[id]
+	if r == nil {
+		return
+	}
+	l := &r.link
+	if at.Sub(l.lossyAt) > TTL {
+		l.connects = 1
+	}
+	if l.connects += (float64(connected)/float64(of) - l.connects) / 2; connected > 0 && connected < of {
+		l.lossyAt = at
+	}
+}
+
+// linkLoss returns the share of other nodes' requests that do not reach a resource which works on its own host. It is
+// 0 unless all of those nodes, and at least two observers, have recently missed it.
+func (r *resource) linkLoss(seen *scheduler.Observation, now time.Time) float64 {
+	l, failing := &r.link, r.witnesses(seen.FailingFrom)
+	for _, n := range seen.PassingFrom {
+		delete(l.missedSince, n)
+	}
+	for _, n := range seen.FailingFrom {
+		l.miss(n, now)
+	}
+	lossy := now.Sub(l.lossyAt) <= TTL
+	if failing == 0 && !lossy || now.Sub(l.slowAt) < clientMemory {
+		return 0
+	}
+	if r.leaderRefused(now) {
+		l.miss(leaderObserver, now)
+	}
+	spared := func(within time.Duration) bool {
+		return slices.ContainsFunc(seen.PassingFrom, func(n forestall.NodeID) bool { return n != r.owner && now.Sub(l.missedAt[n]) >= within })
+	}
+	if lossy && !spared(2*clientMemory) {
+		return 1 - l.connects*l.connects // a request needs at least a second round trip
+	}
+	// A miss is remembered only while the failures come and go. Beside a path that is always broken, a stall would
+	// otherwise count for longer than it lasts.
+	memory, nodes := clientMemory, failing+r.witnesses(seen.PassingFrom)
+	if slices.ContainsFunc(seen.FailingFrom, func(n forestall.NodeID) bool { return now.Sub(l.missedSince[n]) > 2*TTL }) {
+		memory = reportInterval
+	}
+	confirmed := nodes > 1 || now.Sub(l.missedAt[leaderObserver]) < memory
+	if failing == 0 || spared(memory) || !confirmed || now.Sub(r.clients.servedRemoteAt) <= reportTimeout {
+		return 0
+	}
+	reached := 1 - float64(failing)/float64(nodes)
+	if seen.Failure == forestall.ProbeNoConnection {
+		reached *= reached
+	}
+	return 1 - reached
+}

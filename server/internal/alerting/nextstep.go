@@ -1,0 +1,54 @@
+package alerting
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/server/fsm"
+)
+
+// toContinue separates the description of an outage from the operator's next step.
+const toContinue = "; to continue the repair: "
+
+// nextStep returns the suffix for the GroupDown of g if its repair waits for an operator, and otherwise "".
+func (in ruleInput) nextStep(g forestall.Group) string {
+	op, _ := in.state.Operation(g.Operation)
+	switch {
+	case op.State == forestall.AwaitingApproval:
+		return toContinue + "run forestall operation approve " + string(op.ID)
+	case op.ID != "" && in.now.Sub(op.StepSince) < repairGrace+g.Spec.Tolerance():
+		return ""
+	case op.ID != "":
+		return fmt.Sprintf("%sfind out with forestall operation describe %s what the %s waits for", toContinue, op.ID, op.Kind)
+	}
+	d, _ := in.state.Decision(g.LastDecision)
+	for _, r := range in.state.ResourcesOf(g.Spec.ID) {
+		due := in.view.Seen[r.ID].Service.DueSince
+		if r.Health == forestall.HealthFailed {
+			due = r.HealthSince
+		}
+		if !r.IsActive() || due.IsZero() || in.now.Sub(due) < repairGrace {
+			continue
+		}
+		if veto := d.Vetoed(); veto != nil && d.Source == r.ID && strings.Contains(veto.Lifts, "forestall ") {
+			return toContinue + veto.Lifts
+		}
+		return fmt.Sprintf("%scheck forestall explain %s, then run forestall group failover %[2]s or forestall group restart %[2]s", toContinue, g.Spec.ID)
+	}
+	return ""
+}
+
+// newSteps returns the commands that update the stored alerts whose next step has changed.
+func newSteps(s fsm.State, kept, current []forestall.Alert) (out []fsm.Command) {
+	for _, a := range current {
+		_, step, found := strings.Cut(a.Summary, toContinue)
+		if found && s.Has(fsm.PositiveProof) && slices.ContainsFunc(kept, func(old forestall.Alert) bool {
+			return old.Group == a.Group && old.Key() == a.Key() && old.Ended.IsZero() && !strings.HasSuffix(old.Summary, step)
+		}) {
+			out = append(out, fsm.RaiseAlert{Alert: a})
+		}
+	}
+	return out
+}
