@@ -50,7 +50,7 @@ func (d nodeDriver) Migrate(ctx context.Context, ref drivers.Ref) (drivers.Resul
 			return err
 		}
 		to := t.placed[placement{string(ref.VM.Node), t.ID}]
-		if to == nil || t.PID == 0 || !t.connects(t.node, to.Location) {
+		if to == nil || t.PID == 0 || t.impairment(t.instance).NoMigration || !t.connects(t.node, to.Location) {
 			return fmt.Errorf("the migration to %s failed", ref.VM.Node)
 		}
 		to.Active, to.Hung, to.PID = t.Active, t.Hung, t.PID // the guest keeps its memory and sessions

@@ -21,6 +21,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/db/pgerror"
 	"github.com/forestall/forestall/internal/db/pglogin"
 	"github.com/forestall/forestall/internal/net/netallow"
 	"github.com/forestall/forestall/probes"
@@ -119,6 +120,9 @@ func failureOf(err error) forestall.ProbeFailure {
 	_, unverified := errors.AsType[*tls.CertificateVerificationError](err)
 	_, misconfigured := errors.AsType[*pgconn.ParseConfigError](err)
 	code := pglogin.Code(err)
+	if e, ok := errors.AsType[*pgconn.PgError](err); ok && pgerror.ConcernsFiles(code, e.File, e.Detail) {
+		return forestall.ProbeWrongResponse
+	}
 	switch class := code[:min(len(code), 2)]; {
 	case errors.Is(err, errUnclear), errors.Is(err, pglogin.ErrSecret), unverified, misconfigured:
 		return forestall.ProbeInconclusive

@@ -37,6 +37,7 @@ type meter struct {
 // expected describes the response to a request.
 type expected struct {
 	kind   pace.Kind
+	targetHash uint64
 	due    bool    // by its protocol, more data should follow soon
 	atWill bool    // the client has declared that it will wait
 	upload *upload // may be nil
@@ -122,7 +123,7 @@ func (m *meter) end(how outcome, now time.Time) {
 		return
 	}
 	m.open = false
-	if m.counts[how]++; how.isFailure() && !m.familiar(how) {
+	if m.counts[how]++; m.repeated.note(&m.expected, how, now) || how.isFailure() && !m.familiar(how) {
 		m.unfamiliar++
 	}
 	if m.endWait(now); how != cut {

@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"hash/maphash"
 	"bytes"
 	"strconv"
 	"time"
@@ -57,7 +58,7 @@ func expectedFor(request []byte) expected {
 		return expected{kind: pace.Session}
 	}
 	waits := pace.Waits(string(target)) || bytes.Contains(request, []byte(eventStream)) || bytes.Contains(request, []byte("refer: wait="))
-	return expected{kind: pace.KindOf(string(method), string(target)), due: true, atWill: waits}
+	return expected{kind: pace.KindOf(string(method), string(target)), targetHash: maphash.Bytes(targetSeed, target), due: true, atWill: waits}
 }
 
 // onResponse records the endpoint's bytes.
@@ -110,9 +111,9 @@ func refusesSession(b []byte) bool {
 	return mysqlError || bytes.HasPrefix(b, []byte("-ERR max number of clients")) || bytes.HasPrefix(b, []byte("-LOADING "))
 }
 
-// lacksConnections reports whether b is MySQL's error 1040. MariaDB sends it only after it has read the user's name.
+// lacksConnections reports whether b is MySQL's error 1040 or 1203, which may follow the user's name.
 func lacksConnections(b []byte) bool {
-	return len(b) > 6 && int(b[0]) == len(b)-4 && bytes.HasPrefix(b[4:], []byte{0xff, 0x10, 0x04})
+	return len(b) > 6 && int(b[0]) == len(b)-4 && (string(b[4:7]) == "\xff\x10\x04" || string(b[4:7]) == "\xff\xb3\x04")
 }
 
 // fail records the outcome of the open request as that of the connection. The caller holds m.mu.

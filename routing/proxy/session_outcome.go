@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/forestall/forestall/internal/db/pgerror"
 	"github.com/forestall/forestall/routing/internal/pace"
 )
 
@@ -35,8 +36,9 @@ func (s *session) trackLogin(b *server, m message) {
 		}
 		s.endLogin(b, served)
 	case m.kind == 'E':
-		how, code := rejected, errorFields(m.body)['C']
-		if slices.ContainsFunc(serverFaults, func(class string) bool { return strings.HasPrefix(code, class) }) {
+		how, fields := rejected, errorFields(m.body)
+		code := fields['C']
+		if pgerror.ConcernsFiles(code, fields['F'], fields['D']) || slices.ContainsFunc(serverFaults, func(class string) bool { return strings.HasPrefix(code, class) }) {
 			how = serverError
 		}
 		s.endLogin(b, how)

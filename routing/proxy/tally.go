@@ -19,6 +19,7 @@ type tally struct {
 	// Since the router started.
 	counts     [outcomes]uint64
 	unfamiliar uint64
+	repeated repeatedError
 	latency    histogram // until a response began
 	durations  forestall.LatencyCounts
 }

@@ -96,6 +96,9 @@ func (r *resource) noteOutcomes(node forestall.NodeID, before, e *forestall.Endp
 		lost -= unfamiliar
 	}
 	c.requests.Add(int(more.Total)-int(e.Abandoned-before.Abandoned)-max(0, unfamiliar), done, lost, at)
+	if done > 0 && lost > 0 {
+		c.requests.Sheds = 2*int(more.Errors) >= lost
+	}
 	c.done, c.lost = c.done+done, c.lost+lost
 
 	router, began := c.routers[node], at.Add(-reportInterval)

@@ -27,6 +27,7 @@ type measurement struct {
 	cutOff   bool // the probes have shown a total loss, and have not recovered
 	// When the probes last showed a loss, and one that the host's link explains.
 	probedAt, linkAt time.Time
+	blockedAt time.Time // see blockedByClient
 	trial            trial
 	sharedAt         time.Time // when another member was found to have the loss of this incident
 }
@@ -44,7 +45,7 @@ func (s *Store) measure(id forestall.ResourceID, r *resource, seen *scheduler.Ob
 	if r.onlyLeaderChecks(seen) && r.leaderRefused(now) {
 		silent, since = true, r.dialedAt.Add(-reportInterval)
 	}
-	if silent || r.rejectsClients(seen) {
+	if silent || r.rejectsClients(seen) || seen.DiskCrawls {
 		lost, link = 1, s.node(r.owner).notReporting(now)
 	}
 	resumed := m.cutOff && (lost < 1 || now.Sub(r.allFailedAt) <= reportInterval) && len(seen.PassingFrom) > 0
@@ -64,6 +65,9 @@ func (s *Store) measure(id forestall.ResourceID, r *resource, seen *scheduler.Ob
 	if r.link.slowAt.After(m.linkAt) && m.linkAt.Sub(m.Since) <= reportTimeout { // other nodes' probes were only the first to fail
 		m.linkAt = time.Time{}
 	}
+	if r.blockedByClient(seen, now) {
+		lost, m.blockedAt = 1, now
+	}
 	unresolved := c.requests.Lost() >= served.Noise
 	switch {
 	case c.requests.Current(now), unresolved && s.stalled(s.groupOf[id], now)[id] >= hungRequests:
@@ -75,6 +79,28 @@ func (s *Store) measure(id forestall.ResourceID, r *resource, seen *scheduler.Ob
 	}
 }
 
+// blockedByClient reports whether a primary writes nothing because of a client's script or global lock.
+func (r *resource) blockedByClient(seen *scheduler.Observation, now time.Time) bool {
+	if !r.holdsData || r.address == "" || seen.Commits || now.Sub(r.advancedAt) <= reportTimeout {
+		return false
+	}
+	if r.serial {
+		return seen.Busy && len(seen.FailingFrom) > 0
+	}
+	return len(seen.FailingFrom) == 0 && len(seen.PassingFrom) > 0 && r.progressedAt.After(r.committedAt) && now.Sub(r.progressedAt) <= clientMemory
+}
+
+// diskCrawls reports whether the probes of the primary r time out because its disk completes only a few flushes a
+// second. A disk that is busy with a bulk load is slow too, but then the log grows quickly.
+func (g *group) diskCrawls(r *resource, seen *scheduler.Observation, now time.Time) bool {
+	const slowFlush, fewBytes = 0.25, 1 << 20 // seconds; in recentWrites
+	if len(seen.FailingFrom) == 0 || r.address == "" || len(g.recent) < 2 {
+		return false
+	}
+	flush := r.own("commit.sync.forecast")
+	return flush.Measure >= slowFlush && now.Sub(flush.At) <= clientMemory && g.written.Offset-g.recent[0].position.Offset < fewBytes
+}
+
 // onlyLeaderChecks reports whether all probes are inconclusive, as when no device of a group responds to SNMP.
 func (r *resource) onlyLeaderChecks(seen *scheduler.Observation) bool {
 	return seen.Inconclusive != "" && len(seen.FailingFrom)+len(seen.PassingFrom) == 0
@@ -84,13 +110,14 @@ func (r *resource) onlyLeaderChecks(seen *scheduler.Observation) bool {
 // error that only a probe gets, and not the status check, may concern just that probe.
 func (r *resource) rejectsClients(seen *scheduler.Observation) bool {
 	return seen.Fault != "" || r.holdsData && len(seen.PassingFrom) == 0 && slices.ContainsFunc(r.evidence, func(e forestall.Evidence) bool {
-		definite := e.Failure == forestall.ProbeNoSession || e.Failure == forestall.ProbeWrongResponse && !seen.Ready
+		definite := e.Failure == forestall.ProbeNoSession || e.Failure == forestall.ProbeWrongResponse && (!seen.Ready || r.clients.requests.Lost() >= mostLost)
 		return definite && e.PassedBefore && e.Vantage == r.owner && slices.Contains(seen.FailingFrom, r.owner)
 	})
 }
 
 // observeService measures r, and sets seen.Service if it has lost any service.
 func (s *Store) observeService(g *group, id forestall.ResourceID, r *resource, seen *scheduler.Observation, now time.Time) {
+	seen.DiskCrawls = g.diskCrawls(r, seen, now)
 	s.measure(id, r, seen, now)
 	m, c := &r.service, &r.clients
 	seen.Transfers = c.transfers(now) && c.lostAt.After(c.respondedAt)

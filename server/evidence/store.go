@@ -18,6 +18,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/server/internal/facts"
 	"github.com/forestall/forestall/internal/version"
 	"github.com/forestall/forestall/scoring/consolidate"
 	"github.com/forestall/forestall/server/scheduler"
@@ -32,7 +33,7 @@ const (
 )
 
 // TTL is the maximum lifetime of evidence. It caps the TTL that an agent reports.
-const TTL = 5 * time.Second
+const TTL = facts.EvidenceTTL
 
 // signalGone is reported by a resource's own agent when all its processes have exited. The
 // value 0 means that it is running again.

@@ -111,3 +111,16 @@ func TestRecoveredStateAssumesTheLongestLease(t *testing.T) {
 		t.Errorf("got %+v", g.Timing)
 	}
 }
+
+func TestOnlyNewGroupRestartsByDefault(t *testing.T) {
+	for _, version := range []FeatureVersion{PositiveProof - 1, PositiveProof} {
+		r := newReplica(t)
+		r.worldAt(version)
+		r.setGrace(0)
+		r.must(InitCluster{ID: "test", LeaseTTL: 4 * time.Second, Rules: PositiveProof})
+		r.setGrace(time.Minute)
+		if got := r.group("db").Timing.DefaultRestart; got != (version == PositiveProof) {
+			t.Errorf("created at version %d: %t", version, got)
+		}
+	}
+}

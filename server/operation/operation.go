@@ -159,7 +159,7 @@ const (
 	retireWithin    = time.Minute
 	undoWithin      = 10 * time.Second // safety rule 4
 	appliedWithin   = 10 * time.Second // for routers to confirm a route, after which they are ignored
-	freshFor        = 5 * time.Second  // maximum age of an agent's report
+	freshFor = facts.EvidenceTTL // maximum age of an agent's report
 	taskSlack       = 10 * time.Second // added to a task's timeout, for its result to arrive
 	connectWithin   = 3 * time.Second  // for routers to log in at the destination while the source still serves
 	settleWithin    = time.Second      // a session that is not held by then cannot be migrated

@@ -214,8 +214,7 @@ func (l *Loop) observations(s fsm.State, group forestall.GroupID, tasks ...fores
 			seen.Failing = slices.Contains(probed.FailingFrom, r.Node) && len(probed.PassingFrom) == 0
 			seen.Evidence, seen.HadReplayed = &probed, l.cfg.Seen.Replayed(r.ID)
 			seen.Isolated, seen.Paused, seen.Flush = probed.Isolated, probed.Paused, operation.Flush(l.cfg.Seen.Flush(r.ID))
-			remote := func(n forestall.NodeID) bool { return n != r.Node }
-			if seen.Reached = probed.ReachedFromOthers(r.Node); !seen.Reached && slices.ContainsFunc(probed.FailingFrom, remote) {
+			if seen.Reached = probed.ReachedFromOthers(r.Node); probed.MissedByOthers(r.Node) {
 				seen.UnreachedSince = probed.FailingSince
 			}
 			v.Seen[r.ID] = seen

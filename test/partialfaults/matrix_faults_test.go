@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/forestall/forestall/internal/db/pglogin"
+	"github.com/forestall/forestall/internal/db/resp"
 	"github.com/forestall/forestall/internal/testkit/need"
 	"github.com/forestall/forestall/jepsen-style-tests/lan"
 )
@@ -210,4 +211,26 @@ func (s *site) download() {
 
 func (s *site) setDependency(state string) {
 	check(s.t, os.WriteFile(s.Dir+"/dependency", []byte(state), 0o600))
+}
+
+// poisonProcesses makes the processes that run now fail until they are replaced.
+func (s *site) poisonProcesses() { s.setDependency("restarted") }
+
+func (s *site) lockTables() {
+	s.shell(`mariadb --no-defaults -S run/mysqld.sock -e "FLUSH TABLES WITH READ LOCK; DO SLEEP(40)" >/dev/null 2>&1 &`)
+}
+
+func (s *site) runScripts() {
+	conn, err := s.dial(s.t.Context(), "tcp", s.router)
+	check(s.t, err)
+	c, err := resp.Login(s.t.Context(), conn, "default", "client")
+	check(s.t, err)
+	s.background(func(ctx context.Context) {
+		defer c.Close()
+		repeat(ctx, 10*time.Second, func() {
+			if _, err := c.Do(ctx, "EVAL", "local stop = redis.call('TIME')[1] + 8 repeat until redis.call('TIME')[1] + 0 >= stop return 1", "0"); err != nil && ctx.Err() == nil {
+				s.t.Error(err)
+			}
+		})
+	})
 }

@@ -40,6 +40,7 @@ type expectation int
 const (
 	repair expectation = iota // clients are served again while the fault lasts
 	keep                      // nothing is moved or restarted
+	page // only a power-off of a responding host would help; the alert names the command, and that repairs it
 )
 
 // fault is a row of the matrix. It hits the active instance.
@@ -82,10 +83,12 @@ var matrix = []fault{
 	{"disk/hang", databases, repair, func(s *site) { s.hangDisk(true) }, ""},
 	{"disk/periodic stalls", "postgres mariadb", repair, func(s *site) { s.periodically(s.hangDisk) }, ""},
 	{"disk/three writes a second", "postgres", repair, (*site).limitWrites, ""},
+	{"disk/unreadable files", "postgres", repair, func(s *site) { s.shell("chmod 0 data/base/* data/global/pg_filenode.map") }, ""},
 	{"link/down", all, repair, func(s *site) { s.cut(true) }, ""},
 	{"link/one outage", all, keep, func(s *site) { s.once(s.cut) }, ""},
 	{"link/flapping", databases + " vm", repair, func(s *site) { s.periodically(s.cut) }, ""},
-	{"link/large packets", all, repair, func(s *site) { s.link(lan.Link{MTU: 1400}) }, sampled},
+	{"link/large packets", processes, repair, func(s *site) { s.link(lan.Link{MTU: 1400}) }, sampled},
+	{"link/large packets", "vm", page, func(s *site) { s.link(lan.Link{MTU: 1400}) }, ""},
 	{"link/heavy loss", processes, repair, func(s *site) { s.link(lan.Link{Loss: 0.35}) }, ""},
 	{"link/light loss", processes, keep, func(s *site) { s.link(lan.Link{Loss: 0.02}) }, ""},
 	{"path/to the server", processes, keep, func(s *site) { s.path("s1", lan.Link{Cut: true}) }, ""},
@@ -93,6 +96,9 @@ var matrix = []fault{
 	{"path/to the router", "http postgres", repair, func(s *site) { s.path("app", lan.Link{Cut: true}) }, ""},
 	{"dependency/stalls", "http", keep, func(s *site) { s.setDependency("stalls") }, ""},
 	{"dependency/fails", "http", keep, func(s *site) { s.setDependency("fails") }, sampled},
+	{"dependency/leaves errors behind", "http", repair, (*site).poisonProcesses, ""},
+	{"load/global lock", "mariadb", keep, (*site).lockTables, ""},
+	{"load/slow scripts", "redis", keep, (*site).runScripts, ""},
 	{"load/bad client", "http", keep, func(s *site) { s.also(20, "/broken") }, sampled},
 	{"load/surge", "http", keep, func(s *site) { s.also(60, "/") }, oneWorker},
 	{"load/long download", "http", keep, (*site).download, oneWorker + noStandby},
@@ -139,7 +145,10 @@ func play(s *site, f fault) {
 	f.inject(s)
 	began, status := time.Now(), new(statusLog)
 	for ticks := time.Tick(time.Second); ; <-ticks {
-		status.add(s)
+		if status.add(s); f.want == page && strings.Contains(status.summary, "forestall group failover "+group) {
+			s.run("group", "failover", group, "--yes")
+			f.want, status.actedAt = repair, time.Now()
+		}
 		repaired := len(status.actions) > 0 && !strings.HasSuffix(status.actions[0], "running") && min(load.calmFor(), time.Since(status.actedAt)) >= servedFor
 		if took := time.Since(began); f.want == keep && took >= keptFor || f.want == repair && repaired {
 			break

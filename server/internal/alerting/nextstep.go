@@ -18,9 +18,10 @@ func (in ruleInput) nextStep(g forestall.Group) string {
 	switch {
 	case op.State == forestall.AwaitingApproval:
 		return toContinue + "run forestall operation approve " + string(op.ID)
-	case op.ID != "" && in.now.Sub(op.StepSince) < repairGrace+g.Spec.Tolerance():
+	case !isMove(op.Kind) && op.Kind != forestall.Restart:
+	case in.now.Sub(op.StepSince) < repairGrace+g.Spec.Tolerance():
 		return ""
-	case op.ID != "":
+	default:
 		return fmt.Sprintf("%sfind out with forestall operation describe %s what the %s waits for", toContinue, op.ID, op.Kind)
 	}
 	d, _ := in.state.Decision(g.LastDecision)

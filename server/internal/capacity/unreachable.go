@@ -3,7 +3,6 @@ package capacity
 import (
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
@@ -98,7 +97,7 @@ func (c *Controller) awaitsOperator(s fsm.State, h fsm.Host) string {
 		switch g, _ := s.Group(r.Group); {
 		case !g.Deleting && !automatic(g.Spec.Policy, forestall.Deprovision):
 			return fmt.Sprintf("the autonomy of group %s is not auto", r.Group)
-		case slices.ContainsFunc(v.Seen[r.ID].PassingFrom, func(n forestall.NodeID) bool { return n != h.ID }):
+		case new(v.Seen[r.ID]).ReachedFromOthers(h.ID):
 			return fmt.Sprintf("probes of %s still pass", r.ID)
 		case !c.mayDestroyData(s, g, r):
 			return fmt.Sprintf("the files of %s may have no other copy", r.ID)

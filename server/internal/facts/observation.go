@@ -88,6 +88,8 @@ type Observation struct {
 	Stalled bool `json:"stalled,omitempty"`
 	// Transfers is true if one response advances, while the instance completes no other request.
 	Transfers bool `json:"transfers,omitempty"`
+	// DiskCrawls is true if the probes of a primary time out because of its disk, although it writes little.
+	DiskCrawls bool `json:"disk_crawls,omitempty"`
 	// Flapping is true for a standby whose replication has stalled twice, until it has outlasted their interval.
 	Flapping bool `json:"flapping,omitempty"`
 	// CaughtUp is true if it is a standby that is not ready but lacks at most the primary's last 10 s of writes.

@@ -50,8 +50,8 @@ var advice = map[Culprit]string{
 	ByLink:     "the network link of its host is unreliable",
 	ByObserver: "only some observers have that loss; check their hosts and network paths",
 	ByShared:   "another member has the same loss; check their dependencies, the release and the clients",
-	ByLoad:     "it still completes work; check its load, its connection limit and its dependencies",
-	ByRequest:  "it is busy with a long request; add workers or instances",
+	ByLoad:     "it still completes work; check its log, its load, its connection limit and its dependencies",
+	ByRequest:  "one request, script or lock blocks the others; end it, or add workers to a service",
 }
 
 // Describe returns the loss and its cause, as a phrase that follows the resource's name.
@@ -81,7 +81,7 @@ func Serves(r *forestall.Resource, seen *Observation, now time.Time) (serves boo
 	case r.Health == forestall.HealthFailed:
 		return seen.ClientsServed && !is.Losing && is.Runs() && !is.Down() && !is.Failing(), fmt.Sprintf("%s failed: %s", r.ID, r.Reason)
 	case is.Reach == Unresponsive && seen.Busy:
-		return now.Sub(seen.SilentSince) < busyFor && (seen.BusyFor == 0 || !seen.Service.Down), fmt.Sprintf("%s runs but does not respond; it may be starting, or busy with a slow command or request", r.ID)
+		return now.Sub(seen.SilentSince) < busyFor && (!seen.Service.Down || seen.BusyFor == 0 && now.Sub(seen.Service.Since) < busyFor), fmt.Sprintf("%s runs but does not respond; it may be starting, or busy with a slow command or request", r.ID)
 	case is.Reach == Unresponsive:
 		return false, fmt.Sprintf("all probes of %s fail (%s)", r.ID, probe)
 	case seen.Failure == forestall.ProbeNoSession && is.Failing():
@@ -111,4 +111,9 @@ func (o *Observation) ShowsFault() bool {
 // ReachedFromOthers reports whether the probes pass on a node other than own.
 func (o *Observation) ReachedFromOthers(own forestall.NodeID) bool {
 	return o != nil && slices.ContainsFunc(o.PassingFrom, func(n forestall.NodeID) bool { return n != own })
+}
+
+// MissedByOthers reports whether the probes fail on a node other than own, and pass on none.
+func (o *Observation) MissedByOthers(own forestall.NodeID) bool {
+	return !o.ReachedFromOthers(own) && slices.ContainsFunc(o.FailingFrom, func(n forestall.NodeID) bool { return n != own })
 }

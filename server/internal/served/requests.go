@@ -17,6 +17,8 @@ const (
 // Requests holds the latest outcomes of a resource's requests, as decaying sums. The zero value has none.
 type Requests struct {
 	At time.Time // of the latest outcome
+	// Sheds is true if the resource rejects what it cannot serve. It then has no queue that could make it collapse.
+	Sheds bool
 
 	sent, done, lost float64
 	peak             float64 // the highest value of done while nearly nothing was lost
@@ -67,7 +69,10 @@ func (q *Requests) Saturated() bool { return q.done >= max(1, q.peak*(1-Noise)) 
 
 // Overloaded reports whether the demand has exceeded what the resource has ever served while it was saturated, and
 // still does.
-func (q *Requests) Overloaded(now time.Time) bool { return q.surge && now.Sub(q.doneAt) < collapseFor }
+func (q *Requests) Overloaded(now time.Time) bool {
+	idle := now.Sub(q.doneAt)
+	return q.surge && idle < collapseFor && (!q.Sheds || idle < 2*window)
+}
 
 // Resume forgets the requests that were lost to a stall that has ended.
 func (q *Requests) Resume() { q.lost = min(0, q.lost) }

@@ -11,6 +11,7 @@ from pathlib import Path
 
 faults: set[str] = set()
 dependency = Path(os.environ["DEPENDENCY"])
+at_start = dependency.read_text()
 
 
 def works(path: str) -> bool:
@@ -18,6 +19,8 @@ def works(path: str) -> bool:
     page = path != "/healthz"
     while "hang" in faults or (page and "leak" in faults) or dependency.read_text() == "stalls":
         time.sleep(0.5)
+    if dependency.read_text() == "restarted" != at_start:  # it never reconnects
+        return False
     share = 0.7 if "errors" in faults else 0.03 if "rare" in faults else 0
     return not page or (path != "/broken" and dependency.read_text() != "fails" and random.random() >= share)
 

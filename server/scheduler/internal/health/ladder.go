@@ -87,8 +87,8 @@ func (p *assessment) escalation() string {
 		if !p.replaceable || !p.automatic(forestall.Failover) || loss.Cause != facts.ByLink || p.Claim != "" && p.Health != forestall.HealthFailed {
 			return ""
 		}
-	case loss.Compared, is.Silent && p.replaceable, failsOver && p.lossless && is.Failing() && p.seen.Failure == forestall.ProbeNoSession:
-		deadline = 0
+	case loss.Compared, is.Silent && p.replaceable, failsOver && p.lossless && (is.Failing() && p.seen.Failure == forestall.ProbeNoSession || p.seen.DiskCrawls):
+		deadline = 0 // a clean stop is pointless or would not finish
 	case failsOver && p.lossless && loss.Cause == facts.ByLink && (!loss.Constant || p.seen.Failure == forestall.ProbeNoConnection):
 		deadline = 0 // a switchover would need the link that loses packets
 	case !failsOver && (!is.Hangs() || !p.automatic(forestall.Restart)):

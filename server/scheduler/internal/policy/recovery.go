@@ -78,7 +78,7 @@ func withoutInstance(k *situation.Group) bool { return k.Source == nil }
 func standbysUnusable(k *situation.Group) bool {
 	return k.Rebuildable() && !slices.ContainsFunc(k.Standbys, func(m *situation.Member) bool {
 		settling := k.Reporting(m) && k.In.Now.Sub(situation.Later(m.PhaseSince, k.Source.HealthSince)) < facts.EvidenceTTL
-		return m.Claim != "" || settling || guards.Usable(k, m) || k.FailsAlike(m)
+		return m.Claim != "" || settling || guards.Usable(k, m) || k.RulesOutReplacement(m)
 	})
 }
 

@@ -162,6 +162,12 @@ func (k *Group) FailsAlike(m *Member) bool {
 	return m.Seen.JustRecovered || fails(k.Condition(m)) && k.Source.Seen.FailingSince.Sub(m.Seen.FailingSince) < 2*facts.EvidenceTTL
 }
 
+// RulesOutReplacement is like FailsAlike, but errors of a stateless service count only for a while. They may be left
+// from a dependency's outage that is over, and a new instance finds that out without stopping any.
+func (k *Group) RulesOutReplacement(m *Member) bool {
+	return k.FailsAlike(m) && (!k.Stateless() || k.Source.Seen.ErrorsSince.IsZero() || k.In.Now.Sub(k.Source.Seen.ErrorsSince) < HangDelayFirst)
+}
+
 // FutileFailovers returns the consecutive failovers that led to the failed instance m. Their count is 0
 // if there were none, or if the last one helped.
 func (k *Group) FutileFailovers(m *Member) Streak {

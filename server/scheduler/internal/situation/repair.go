@@ -130,7 +130,7 @@ func (k *Group) recovering(m *Member) bool {
 	case m.Role == forestall.RoleStandby && k.AwaitsRepair(m) && !k.Partitioned(m) && !k.Failed():
 		return true
 	case k.Failed() && k.Rebuildable():
-		return k.FailsAlike(m) || k.In.Now.Sub(m.PhaseSince) < facts.EvidenceTTL
+		return k.RulesOutReplacement(m) || k.In.Now.Sub(m.PhaseSince) < facts.EvidenceTTL
 	case m.Phase == forestall.Provisioning:
 		return lately && (k.AwaitsRepair(m) || !k.CommitsBlocked())
 	}

@@ -10,7 +10,7 @@ import (
 )
 
 func Cause(k *Group, p Proposal) forestall.Guard {
-	if k.Observed(k.Source) && k.Source.Seen.Busy {
+	if k.Observed(k.Source) && (k.Source.Seen.Busy || k.Can.HoldsData && k.Source.Seen.Service.Cause == facts.ByRequest) {
 		return NewGuard("cause", false, "the server is busy", "host", "wait for the running command or request to end; a move would abort it")
 	}
 	if k.Cause() == forestall.CauseHost && p.Kind != forestall.PreProvision && k.slowOrStalled() {
