@@ -209,7 +209,7 @@ func RouterStatus(s forestall.RouterStatus) *forestallpb.RouterStatus {
 				Resource: string(e.Resource), Open: int32(e.Open), Held: int32(e.Held), Cut: int32(e.Cut), Total: e.Total, Failed: e.Failed, Bytes: e.Bytes,
 				Errors: e.Errors, Served: e.Served, Latency: latency(e.Latency), LongestWait: Duration(e.LongestWait), Lost: e.Lost, Why: e.Why, Copies: copies(e.Copies),
 				Unanswered: e.Unanswered, Abandoned: e.Abandoned, Rejected: e.Rejected, Durations: latency(e.Durations),
-				Advancing: int32(e.Advancing), Stalled: int32(e.Stalled), Unfamiliar: e.Unfamiliar,
+				Advancing: int32(e.Advancing), Stalled: int32(e.Stalled), Unfamiliar: e.Unfamiliar, Exchanges: e.Exchanges,
 			}
 		}),
 	}
@@ -225,7 +225,7 @@ func FromRouterStatus(s *forestallpb.RouterStatus) forestall.RouterStatus {
 				Resource: forestall.ResourceID(e.GetResource()), Open: int(e.GetOpen()), Held: int(e.GetHeld()), Cut: int(e.GetCut()), Total: e.GetTotal(), Failed: e.GetFailed(), Bytes: e.GetBytes(),
 				Errors: e.GetErrors(), Served: e.GetServed(), Latency: fromLatency(e.GetLatency()), LongestWait: forestall.Duration(e.GetLongestWait().AsDuration()), Lost: e.GetLost(), Why: e.GetWhy(), Copies: fromCopies(e.GetCopies()),
 				Unanswered: e.GetUnanswered(), Abandoned: e.GetAbandoned(), Rejected: e.GetRejected(), Durations: fromLatency(e.GetDurations()),
-				Advancing: int(e.GetAdvancing()), Stalled: int(e.GetStalled()), Unfamiliar: e.GetUnfamiliar(),
+				Advancing: int(e.GetAdvancing()), Stalled: int(e.GetStalled()), Unfamiliar: e.GetUnfamiliar(), Exchanges: e.GetExchanges(),
 			}
 		}),
 	}

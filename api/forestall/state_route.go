@@ -82,6 +82,8 @@ type EndpointStatus struct {
 	Durations LatencyCounts `json:"durations,omitzero"`
 	// Unfamiliar counts those of Errors, Failed and Stalled whose kind of request the router has never seen served.
 	Unfamiliar uint64 `json:"unfamiliar,omitempty"`
+	// Exchanges counts the responses in sessions other than HTTP, after their login. They may be errors.
+	Exchanges uint64 `json:"exchanges,omitempty"`
 	// Advancing counts those of Open whose response is in transfer, and Stalled those whose data is overdue.
 	Advancing int `json:"advancing,omitempty"`
 	Stalled   int `json:"stalled,omitempty"`

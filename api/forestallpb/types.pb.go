@@ -10003,6 +10003,7 @@ type EndpointStatus struct {
 	Advancing     int32                  `protobuf:"varint,78,opt,name=advancing,proto3" json:"advancing,omitempty"`                       // those of open whose response is in transfer
 	Stalled       int32                  `protobuf:"varint,79,opt,name=stalled,proto3" json:"stalled,omitempty"`                           // those of open whose data is overdue
 	Unfamiliar    uint64                 `protobuf:"varint,80,opt,name=unfamiliar,proto3" json:"unfamiliar,omitempty"`                     // those of errors, failed and stalled whose kind of request the router has never seen served
+	Exchanges     uint64                 `protobuf:"varint,81,opt,name=exchanges,proto3" json:"exchanges,omitempty"`                       // responses in sessions other than HTTP, after their login
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10180,6 +10181,13 @@ func (x *EndpointStatus) GetStalled() int32 {
 func (x *EndpointStatus) GetUnfamiliar() uint64 {
 	if x != nil {
 		return x.Unfamiliar
+	}
+	return 0
+}
+
+func (x *EndpointStatus) GetExchanges() uint64 {
+	if x != nil {
+		return x.Exchanges
 	}
 	return 0
 }
@@ -13704,7 +13712,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"RouteFault\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x14\n" +
-	"\x05error\x18\x03 \x01(\tR\x05error\"\xd6\x04\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error\"\xf4\x04\n" +
 	"\x0eEndpointStatus\x12\x1a\n" +
 	"\bresource\x18\x01 \x01(\tR\bresource\x12\x12\n" +
 	"\x04open\x18\x02 \x01(\x05R\x04open\x12\x14\n" +
@@ -13730,7 +13738,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\astalled\x18O \x01(\x05R\astalled\x12\x1e\n" +
 	"\n" +
 	"unfamiliar\x18P \x01(\x04R\n" +
-	"unfamiliar\"z\n" +
+	"unfamiliar\x12\x1c\n" +
+	"\texchanges\x18Q \x01(\x04R\texchanges\"z\n" +
 	"\x06Copies\x12\x14\n" +
 	"\x05total\x18\x01 \x01(\x04R\x05total\x12\x16\n" +
 	"\x06failed\x18\x02 \x01(\x04R\x06failed\x12\x18\n" +

@@ -17,7 +17,7 @@ type Impairment struct {
 	NoSessions   bool          // a database serves only the sessions that it has
 	NoUplink     bool          // only its own host reaches a VM
 	NoStorage    bool          // a VM's host cannot use its disks, so it is paused
-	NoMigration bool // its live migrations fail
+	NoMigration  bool          // its live migrations fail
 	Unobservable bool          // it works, but its probes cannot assess it
 
 	ReplicationCut  bool // the packets between a standby and its source are dropped

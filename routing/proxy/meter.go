@@ -36,11 +36,11 @@ type meter struct {
 
 // expected describes the response to a request.
 type expected struct {
-	kind   pace.Kind
+	kind       pace.Kind
 	targetHash uint64
-	due    bool    // by its protocol, more data should follow soon
-	atWill bool    // the client has declared that it will wait
-	upload *upload // may be nil
+	due        bool    // by its protocol, more data should follow soon
+	atWill     bool    // the client has declared that it will wait
+	upload     *upload // may be nil
 }
 
 func (rt *route) newMeter(l *link) *meter {

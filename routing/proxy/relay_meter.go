@@ -1,8 +1,8 @@
 package proxy
 
 import (
-	"hash/maphash"
 	"bytes"
+	"hash/maphash"
 	"strconv"
 	"time"
 
@@ -10,13 +10,16 @@ import (
 	"github.com/forestall/forestall/routing/internal/pace"
 )
 
+// loginTurns is how many responses a database's login can take.
+const loginTurns = 5
+
 // relayMeter measures a connection whose protocol is unknown, from the first bytes after each change of
 // direction. It recognizes HTTP/1, and a database that refuses a session.
 type relayMeter struct {
 	*meter
 	connected time.Time
 	timed     bool    // the first request's latency is recorded; a server's greeting may precede that request
-	logsIn    int     // the number of further responses that may belong to a MySQL login
+	turns int // responses so far
 	result    outcome // of the connection
 }
 
@@ -25,7 +28,7 @@ type relayMeter struct {
 func newRelayMeter(m *meter, adopted bool) *relayMeter {
 	if adopted {
 		m.heard, m.weighs = time.Now(), false
-		return &relayMeter{meter: m, timed: true}
+		return &relayMeter{meter: m, timed: true, turns: loginTurns}
 	}
 	m.kind, m.open, m.quiet = pace.Greeting, true, time.Now()
 	return &relayMeter{meter: m, connected: m.quiet}
@@ -65,7 +68,8 @@ func expectedFor(request []byte) expected {
 func (m *relayMeter) onResponse(chunk []byte) {
 	m.update(func(now time.Time) {
 		first, asked, status := m.heard.IsZero(), !m.asked.IsZero(), statusIn(chunk)
-		if !first && !asked && status == 0 {
+		refuses := m.turns <= loginTurns && !m.sawHTTP && m.result == served && refusesLogin(chunk)
+		if !first && !asked && status == 0 && !refuses {
 			m.heard = now
 			return
 		}
@@ -84,14 +88,14 @@ func (m *relayMeter) onResponse(chunk []byte) {
 			}
 			m.end(outcomeOf(status), now)
 			m.settle(outcomeOf(status).forBalancer(), now)
-		case first && refusesSession(chunk), m.logsIn > 0 && lacksConnections(chunk):
+		case first && refusesSession(chunk), refuses:
 			m.open = true
 			m.fail(serverError, now)
 		case first && status == 0:
 			m.usual.Served(m.kind, m.longest, now)
 		}
-		if m.open, m.logsIn = false, max(0, m.logsIn-1); first && !asked {
-			m.logsIn = 3
+		if m.open, m.turns = false, m.turns+1; m.turns > loginTurns && !m.sawHTTP {
+			m.exchanges.Add(1)
 		}
 		m.settle(balance.Answered, now)
 	})
@@ -111,8 +115,11 @@ func refusesSession(b []byte) bool {
 	return mysqlError || bytes.HasPrefix(b, []byte("-ERR max number of clients")) || bytes.HasPrefix(b, []byte("-LOADING "))
 }
 
-// lacksConnections reports whether b is MySQL's error 1040 or 1203, which may follow the user's name.
-func lacksConnections(b []byte) bool {
+// refusesLogin reports whether b has a fault of PostgreSQL, or MySQL's error 1040 or 1203. These follow the user's name.
+func refusesLogin(b []byte) bool {
+	if _, fields, fatal := bytes.Cut(b[:min(len(b), 2048)], []byte("\x00VFATAL\x00")); fatal {
+		return isServerFault(fields)
+	}
 	return len(b) > 6 && int(b[0]) == len(b)-4 && (string(b[4:7]) == "\xff\x10\x04" || string(b[4:7]) == "\xff\xb3\x04")
 }
 

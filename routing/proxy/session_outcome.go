@@ -26,19 +26,27 @@ func (l *loginState) onClientMessage(m message) {
 // serverFaults are the SQLSTATE classes for a lack of resources, a shutdown, a system error and an internal error.
 var serverFaults = []string{"53", "57", "58", "XX"}
 
+// isServerFault reports whether the fields of an error show that the client is not its cause.
+func isServerFault(body []byte) bool {
+	f := errorFields(body)
+	return pgerror.ConcernsFiles(f['C'], f['F'], f['D']) || slices.ContainsFunc(serverFaults, func(class string) bool { return strings.HasPrefix(f['C'], class) })
+}
+
 // trackLogin follows a message of the server. The caller holds s.mu.
 func (s *session) trackLogin(b *server, m message) {
 	switch {
 	case s.opening.over:
+		if m.kind == 'Z' {
+			b.e.seen.exchanges.Add(1)
+		}
 	case m.kind == 'Z':
 		if !s.opening.quiet.IsZero() {
 			s.rt.usual.Served(pace.Session, time.Since(s.opening.quiet), time.Now())
 		}
 		s.endLogin(b, served)
 	case m.kind == 'E':
-		how, fields := rejected, errorFields(m.body)
-		code := fields['C']
-		if pgerror.ConcernsFiles(code, fields['F'], fields['D']) || slices.ContainsFunc(serverFaults, func(class string) bool { return strings.HasPrefix(code, class) }) {
+		how := rejected
+		if isServerFault(m.body) {
 			how = serverError
 		}
 		s.endLogin(b, how)

@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
@@ -10,6 +11,8 @@ import (
 
 // tally holds what the router has seen of one endpoint.
 type tally struct {
+	exchanges atomic.Uint64
+
 	mu          sync.Mutex // guards the fields below, and those of the endpoint's meters
 	requests    balance.Tally
 	rtt         time.Duration // the shortest connect time, as an estimate of the round trip; 0 if unknown
@@ -19,7 +22,7 @@ type tally struct {
 	// Since the router started.
 	counts     [outcomes]uint64
 	unfamiliar uint64
-	repeated repeatedError
+	repeated   repeatedError
 	latency    histogram // until a response began
 	durations  forestall.LatencyCounts
 }
@@ -49,7 +52,7 @@ func (t *tally) counters() (forestall.EndpointStatus, float64) {
 	n := &t.counts
 	return forestall.EndpointStatus{
 		Served: n[served] + n[rejected], Rejected: n[rejected], Errors: n[serverError], Failed: n[broken] + n[unanswered], Unanswered: n[unanswered],
-		Abandoned: n[abandoned], Unfamiliar: t.unfamiliar, Latency: t.latency.counts, Durations: t.durations,
+		Abandoned: n[abandoned], Unfamiliar: t.unfamiliar, Exchanges: t.exchanges.Load(), Latency: t.latency.counts, Durations: t.durations,
 	}, t.latency.seconds
 }
 

@@ -15,8 +15,6 @@ const (
 	clientMemory = 15 * time.Second
 	// reportInterval is the period that one report of a router covers.
 	reportInterval = time.Second
-	// A login that is refused takes at most loginBytes, and a statement at least statementBytes.
-	loginBytes, statementBytes = 1000, 50
 )
 
 // clients records what the clients of a resource get through the routers. Its times are the latest of their kind.
@@ -32,6 +30,7 @@ type clients struct {
 	servedRemoteAt time.Time // the same, through another node's router
 	dialedRemoteAt time.Time // another node's router opened a connection, timed likewise
 	respondedAt    time.Time // a response began, in any protocol
+	exchangedAt time.Time // one did in an open session, through another node's router
 	advancedAt     time.Time // an HTTP response was in transfer
 	slowAt         time.Time // requests were lost, although overdue ones completed or the throughput was at its peak
 
@@ -89,8 +88,9 @@ func (r *resource) noteOutcomes(node forestall.NodeID, before, e *forestall.Endp
 	if e.Total < before.Total { // the router has restarted
 		return
 	}
-	if e.Served == 0 { // the router sees only sessions, and the data of those that are open
-		done = int(more.Total) - lost + min(e.Open, max(0, int(more.Bytes)-loginBytes*int(more.Total))/statementBytes)
+	exchanges := int(e.Exchanges - min(e.Exchanges, before.Exchanges))
+	if e.Served == 0 { // the router sees only sessions, and the responses in them
+		done = int(more.Total) - lost + exchanges
 	}
 	if at.Sub(r.allFailedAt) > reportTimeout {
 		lost -= unfamiliar
@@ -98,6 +98,9 @@ func (r *resource) noteOutcomes(node forestall.NodeID, before, e *forestall.Endp
 	c.requests.Add(int(more.Total)-int(e.Abandoned-before.Abandoned)-max(0, unfamiliar), done, lost, at)
 	if done > 0 && lost > 0 {
 		c.requests.Sheds = 2*int(more.Errors) >= lost
+	}
+	if len(r.failingFrom) == 0 && !r.link.inDoubt(at) {
+		c.requests.Learn()
 	}
 	c.done, c.lost = c.done+done, c.lost+lost
 
@@ -116,7 +119,8 @@ func (r *resource) noteOutcomes(node forestall.NodeID, before, e *forestall.Endp
 	mark(&c.unfamiliarAt, at, more.Errors > 0 && unfamiliar > 0)
 	mark(&c.servedAt, began, more.Served > 0)
 	mark(&c.servedRemoteAt, began, more.Served > 0 && node != r.owner)
-	mark(&c.respondedAt, at, more.Served > 0 || more.Latency != forestall.LatencyCounts{})
+	mark(&c.respondedAt, at, more.Served > 0 || exchanges > 0 || more.Latency != forestall.LatencyCounts{})
+	mark(&c.exchangedAt, at, exchanges > 0 && node != r.owner)
 	mark(&c.advancedAt, at, e.Advancing > 0)
 	mark(&c.slowAt, at, more.Served > 0 && (more.Errors == 0 && more.Latency.Quantile(0.5) >= reportInterval || c.requests.Lost() >= mostLost && c.requests.Saturated()))
 	if c.routers == nil {

@@ -102,6 +102,12 @@ func (g *group) noteFlush(o forestall.Observed) {
 	g.progress[o.Resource] = p
 }
 
+// flaps returns Observation.Flapping.
+func (p progress) flaps(now time.Time) bool {
+	period := p.resumed[0].Sub(p.resumed[1])
+	return period < dropAfter && now.Sub(p.resumed[0]) < period
+}
+
 // streams reports whether d is the state of a standby that is connected to the primary. d may be nil.
 func (g *group) streams(d *forestall.DataState) bool {
 	return d != nil && d.Role == forestall.RoleStandby && d.Source != "" && g.former[d.Source] == ""
@@ -110,8 +116,7 @@ func (g *group) streams(d *forestall.DataState) bool {
 // observeReplication adds a standby's flush progress to seen.
 func (g *group) observeReplication(r *resource, seen *scheduler.Observation, now time.Time) {
 	flush := g.progress[r.observed.Resource]
-	period := flush.resumed[0].Sub(flush.resumed[1])
-	if seen.Flapping = period < dropAfter && now.Sub(flush.resumed[0]) < period; seen.Ready {
+	if seen.Ready {
 		seen.Stalled = flush.Stalled
 		return
 	}

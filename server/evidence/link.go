@@ -97,7 +97,9 @@ func (r *resource) linkLoss(seen *scheduler.Observation, now time.Time) float64 
 		l.miss(n, now)
 	}
 	lossy := now.Sub(l.lossyAt) <= TTL
-	if failing == 0 && !lossy || now.Sub(l.slowAt) < clientMemory {
+	// A firewall may limit only new connections, which a pool does not need.
+	pooled := now.Sub(r.clients.exchangedAt) <= reportTimeout && r.clients.requests.Unharmed()
+	if failing == 0 && !lossy || pooled || now.Sub(l.slowAt) < clientMemory {
 		return 0
 	}
 	if r.leaderRefused(now) {

@@ -139,6 +139,7 @@ func (s *Store) comparePositions(g *group, id forestall.ResourceID, r *resource,
 		return
 	}
 	g.raiseRequired(now)
+	seen.Flapping = g.progress[id].flaps(now)
 	has := own.Replayed.Max(g.progress[id].highest) // while it is stopped; a promotion needs a current position
 	if d := r.observed.Data; d != nil && d.Received.Known() {
 		has = d.Received

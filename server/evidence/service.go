@@ -27,7 +27,7 @@ type measurement struct {
 	cutOff   bool // the probes have shown a total loss, and have not recovered
 	// When the probes last showed a loss, and one that the host's link explains.
 	probedAt, linkAt time.Time
-	blockedAt time.Time // see blockedByClient
+	blockedAt        time.Time // see blockedByClient
 	trial            trial
 	sharedAt         time.Time // when another member was found to have the loss of this incident
 }
@@ -85,7 +85,7 @@ func (r *resource) blockedByClient(seen *scheduler.Observation, now time.Time) b
 		return false
 	}
 	if r.serial {
-		return seen.Busy && len(seen.FailingFrom) > 0
+		return seen.Busy && len(seen.FailingFrom) > 0 && (seen.Failure == forestall.ProbeBusy || !seen.Serving)
 	}
 	return len(seen.FailingFrom) == 0 && len(seen.PassingFrom) > 0 && r.progressedAt.After(r.committedAt) && now.Sub(r.progressedAt) <= clientMemory
 }
@@ -131,6 +131,8 @@ func (s *Store) observeService(g *group, id forestall.ResourceID, r *resource, s
 	loss := facts.Service{Since: m.Since, Lost: int(100 * m.Recent), Errors: c.lastError.After(m.Since) && !m.probedAt.After(m.Since)}
 	loss.Down = m.Recent >= mostLost && (now.Sub(m.LostAt) <= min(2*reportInterval, m.LostAt.Sub(m.Since)/10) || m.Outage > 2*m.Tolerance && now.Sub(m.LostAt) <= clientMemory)
 	loss.Down = loss.Down && (!seen.ClientsServed || !m.cutOff || r.holdsData)
+	// Requests that are only overdue may be long polls.
+	loss.Down = loss.Down && (!latest(c.endedAt, m.probedAt, m.blockedAt, r.allFailedAt).Before(m.Since) || seen.Transfers || m.Outage > dropAfter)
 	loss.GivenUp = now.Sub(c.gaveUpAt) <= reportTimeout
 	loss.Cause, loss.Compared = s.attribute(g, id, r, seen, now)
 

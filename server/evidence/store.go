@@ -18,9 +18,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/forestall/forestall/api/forestall"
-	"github.com/forestall/forestall/server/internal/facts"
 	"github.com/forestall/forestall/internal/version"
 	"github.com/forestall/forestall/scoring/consolidate"
+	"github.com/forestall/forestall/server/internal/facts"
 	"github.com/forestall/forestall/server/scheduler"
 )
 

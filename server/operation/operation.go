@@ -157,13 +157,13 @@ const (
 	proveWithin     = time.Minute // for readiness, and for the state machine to accept a rejected proposal
 	drillWithin     = 5 * time.Minute
 	retireWithin    = time.Minute
-	undoWithin      = 10 * time.Second // safety rule 4
-	appliedWithin   = 10 * time.Second // for routers to confirm a route, after which they are ignored
-	freshFor = facts.EvidenceTTL // maximum age of an agent's report
-	taskSlack       = 10 * time.Second // added to a task's timeout, for its result to arrive
-	connectWithin   = 3 * time.Second  // for routers to log in at the destination while the source still serves
-	settleWithin    = time.Second      // a session that is not held by then cannot be migrated
-	retryAfter      = 10 * time.Second // doubles with each attempt past the point of no return
+	undoWithin      = 10 * time.Second  // safety rule 4
+	appliedWithin   = 10 * time.Second  // for routers to confirm a route, after which they are ignored
+	freshFor        = facts.EvidenceTTL // maximum age of an agent's report
+	taskSlack       = 10 * time.Second  // added to a task's timeout, for its result to arrive
+	connectWithin   = 3 * time.Second   // for routers to log in at the destination while the source still serves
+	settleWithin    = time.Second       // a session that is not held by then cannot be migrated
+	retryAfter      = 10 * time.Second  // doubles with each attempt past the point of no return
 	retryAtMost     = 10 * time.Minute
 	// attemptsBeforeFence is how often an operation tries to activate an adopted database, or
 	// the last promotable standby, before it fences that resource. An attempt can fail because

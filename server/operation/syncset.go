@@ -65,6 +65,8 @@ func desiredSyncSet(p forestall.SyncPolicy, writer forestall.Resource, all []for
 		s := v.Seen[m.ID]
 		s.Flush = s.Flush.OrConfirmed(now.Sub(s.At) <= freshFor, v.Confirmed[m.ID], primary.At)
 		flushing := s.Flush.Flushing
+		// The primary is the witness of a stall too, so the delay does not depend on when the standby's health changes.
+		s.Flush.Stalled = s.Flush.Stalled || !flushing && !v.Confirmed[m.ID].IsZero() && primary.At.Sub(s.Flush.At) > confirmedWithin
 		member, ordered := slices.Contains(current.Members, m.ID), slices.Contains(committed.Ordered.Members, m.ID)
 		changed := latest(m.PhaseSince, m.HealthSince)
 		switch {
@@ -83,7 +85,7 @@ func desiredSyncSet(p forestall.SyncPolicy, writer forestall.Resource, all []for
 		case member && flushing && isHotStandby(m):
 			unfit = append(unfit, m.ID)
 		case !ordered && (committed.Index > 0 || m.Role != forestall.RoleStandby): // attempts to add others do not restart the delay
-		case s.Flush.Stalled, ordered && !v.Confirmed[m.ID].IsZero():
+		case s.Flush.Stalled:
 			left = append(left, s.Flush.At)
 		case !s.UnreachedSince.IsZero() && s.UnreachedSince.Before(changed): // noticing the loss does not restart the delay
 			left = append(left, latest(s.UnreachedSince, s.Flush.At))

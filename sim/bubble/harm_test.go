@@ -41,6 +41,15 @@ func TestIncidentRegressions(t *testing.T) {
 	}
 }
 
+func TestLastingIncidentRegressions(t *testing.T) {
+	for name, seed := range map[string]uint64{
+		"primary drops large packets but gets peer grants": 171,
+		"download beside a cold standby": 531,
+	} {
+		t.Run(name, func(t *testing.T) { checkIncident(t, generateIncident(seed)) })
+	}
+}
+
 // placementAttempts limits the attempts to get the same placement twice. The seed does not fix the
 // order of goroutines, on which it can depend.
 const placementAttempts = 20

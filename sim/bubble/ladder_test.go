@@ -36,7 +36,9 @@ func TestGroupDownNamesTheCommandThatAcceptsDataLoss(t *testing.T) {
 }
 
 func TestVMThatCannotMigrateOffLossyLinkIsRestartedElsewhere(t *testing.T) {
-	in := incidentOf(packetLoss, func(g forestall.GroupSpec) bool { return g.Kind == forestall.VM && g.Libvirt.Storage == forestall.StorageShared && g.WriterPolicy != forestall.Multi })
+	in := incidentOf(packetLoss, func(g forestall.GroupSpec) bool {
+		return g.Kind == forestall.VM && g.Libvirt.Storage == forestall.StorageShared && g.WriterPolicy != forestall.Multi
+	})
 	in.groups[0].Policy.OnFailure.Grace, in.lasts = forestall.Duration(10*time.Second), 150*time.Second
 	synctest.Test(t, func(t *testing.T) {
 		r := startIncident(t, in, forestall.Auto)

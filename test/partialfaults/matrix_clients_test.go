@@ -125,7 +125,7 @@ func (all requests) mostlyLostFor(period time.Duration) (end time.Time, found bo
 // statusLog is what Forestall has done and shown during a fault.
 type statusLog struct {
 	actions   []string
-	summary string // of GroupDown
+	summary   string // of GroupDown
 	actedAt   time.Time
 	alarmedAt time.Time   // it first had a critical alert, and a state other than Active
 	raised    []time.Time // the start of each GroupDown

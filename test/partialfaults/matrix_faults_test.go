@@ -147,11 +147,21 @@ func (s *site) freezeListener() {
 	}
 }
 
-func (s *site) limitWrites() {
+func (s *site) limitWrites() { s.limitDisk("iops", 3) }
+
+// importRows commits a transaction whose flush takes about twice the tolerance.
+func (s *site) importRows() {
+	s.shell(`mariadb --no-defaults -S run/mysqld.sock a -e "CREATE TABLE u (v text); BEGIN; INSERT INTO u SELECT repeat('x', 1000) FROM seq_1_to_60000;
+		SELECT 'ready'; DO SLEEP(2); COMMIT" --unbuffered >../import 2>&1 &
+		until [ -s ../import ]; do sleep 0.1; done; grep ready ../import`)
+	s.limitDisk("bps", 3_000_000)
+}
+
+func (s *site) limitDisk(unit string, limit int) {
 	var disk unix.Stat_t
 	check(s.t, unix.Stat(s.hosts["e1"].Path(), &disk))
 	device := fmt.Sprintf("%d:%d", unix.Major(disk.Dev), unix.Minor(disk.Dev))
-	s.confine(s.pids(), "blkio.throttle.write_iops_device "+device+" 3", "io.max "+device+" wiops=3")
+	s.confine(s.pids(), fmt.Sprintf("blkio.throttle.write_%s_device %s %d", unit, device, limit), fmt.Sprintf("io.max %s w%s=%d", device, unit, limit))
 }
 
 // removeSharedMemory does what logind's RemoveIPC does. With many tables, each new session needs one of those files.

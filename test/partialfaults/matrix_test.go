@@ -40,7 +40,7 @@ type expectation int
 const (
 	repair expectation = iota // clients are served again while the fault lasts
 	keep                      // nothing is moved or restarted
-	page // only a power-off of a responding host would help; the alert names the command, and that repairs it
+	page                      // only a power-off of a responding host would help; the alert names the command, and that repairs it
 )
 
 // fault is a row of the matrix. It hits the active instance.
@@ -99,6 +99,7 @@ var matrix = []fault{
 	{"dependency/leaves errors behind", "http", repair, (*site).poisonProcesses, ""},
 	{"load/global lock", "mariadb", keep, (*site).lockTables, ""},
 	{"load/slow scripts", "redis", keep, (*site).runScripts, ""},
+	{"load/large commit", "mariadb", keep, (*site).importRows, ""},
 	{"load/bad client", "http", keep, func(s *site) { s.also(20, "/broken") }, sampled},
 	{"load/surge", "http", keep, func(s *site) { s.also(60, "/") }, oneWorker},
 	{"load/long download", "http", keep, (*site).download, oneWorker + noStandby},

@@ -30,6 +30,8 @@ type State struct {
 
 // Checker runs the test writes of one resource. The zero value is ready for concurrent use.
 type Checker struct {
+	Flush Flush
+
 	mu       sync.Mutex // guards all below
 	began    time.Time
 	running  bool

@@ -22,6 +22,7 @@ type Requests struct {
 
 	sent, done, lost float64
 	peak             float64 // the highest value of done while nearly nothing was lost
+	usual float64 // see Learn
 	doneAt           time.Time
 	waiting          int // sent since At
 	surge            bool
@@ -73,6 +74,12 @@ func (q *Requests) Overloaded(now time.Time) bool {
 	idle := now.Sub(q.doneAt)
 	return q.surge && idle < collapseFor && (!q.Sheds || idle < 2*window)
 }
+
+// Learn adds the current throughput to that of the times without a fault.
+func (q *Requests) Learn() { q.usual += (q.done - q.usual) / 10 }
+
+// Unharmed reports whether the clients lose nothing, and complete about as much as without a fault.
+func (q *Requests) Unharmed() bool { return q.Lost() < Noise && q.done >= max(1, q.usual*(1-Noise)) }
 
 // Resume forgets the requests that were lost to a stall that has ended.
 func (q *Requests) Resume() { q.lost = min(0, q.lost) }
