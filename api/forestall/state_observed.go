@@ -23,6 +23,8 @@ type Observed struct {
 	// Progress is true if the resource has completed work since the previous status check, even if
 	// the checks themselves time out. Using CPU is not progress.
 	Progress bool `json:"progress,omitempty"`
+	// LongFlush is true if that progress is a large flush, for which all commits wait.
+	LongFlush bool `json:"long_flush,omitempty"`
 	// Starting is true while a service that was restarted outside Forestall has not become ready.
 	Starting bool `json:"starting,omitempty"`
 	// Fault is set if the resource runs but rejects writes, or is a standby that would. FaultWhy

@@ -6834,10 +6834,11 @@ type Observed struct {
 	Progress      bool                   `protobuf:"varint,13,opt,name=progress,proto3" json:"progress,omitempty"`                     // the resource has completed work since the previous status check
 	Fault         string                 `protobuf:"bytes,14,opt,name=fault,proto3" json:"fault,omitempty"`                            // why it rejects writes although it runs: no_space or storage
 	FaultWhy      string                 `protobuf:"bytes,15,opt,name=fault_why,json=faultWhy,proto3" json:"fault_why,omitempty"`
-	Starting      bool                   `protobuf:"varint,16,opt,name=starting,proto3" json:"starting,omitempty"`                 // a service that was restarted outside Forestall has not become ready yet
-	NoGuests      bool                   `protobuf:"varint,17,opt,name=no_guests,json=noGuests,proto3" json:"no_guests,omitempty"` // the state of a VM is unknown, but its host runs no QEMU process
-	Backup        *BackupState           `protobuf:"bytes,620,opt,name=backup,proto3" json:"backup,omitempty"`                     // set for a primary that archives its log
-	Checksums     *ChecksumState         `protobuf:"bytes,770,opt,name=checksums,proto3" json:"checksums,omitempty"`               // absent if there is nothing to report, or the server did not respond
+	Starting      bool                   `protobuf:"varint,16,opt,name=starting,proto3" json:"starting,omitempty"`                    // a service that was restarted outside Forestall has not become ready yet
+	LongFlush     bool                   `protobuf:"varint,18,opt,name=long_flush,json=longFlush,proto3" json:"long_flush,omitempty"` // all commits wait for a large flush, which advances
+	NoGuests      bool                   `protobuf:"varint,17,opt,name=no_guests,json=noGuests,proto3" json:"no_guests,omitempty"`    // the state of a VM is unknown, but its host runs no QEMU process
+	Backup        *BackupState           `protobuf:"bytes,620,opt,name=backup,proto3" json:"backup,omitempty"`                        // set for a primary that archives its log
+	Checksums     *ChecksumState         `protobuf:"bytes,770,opt,name=checksums,proto3" json:"checksums,omitempty"`                  // absent if there is nothing to report, or the server did not respond
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7043,6 +7044,13 @@ func (x *Observed) GetFaultWhy() string {
 func (x *Observed) GetStarting() bool {
 	if x != nil {
 		return x.Starting
+	}
+	return false
+}
+
+func (x *Observed) GetLongFlush() bool {
+	if x != nil {
+		return x.LongFlush
 	}
 	return false
 }
@@ -13393,7 +13401,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x06signal\x18\x01 \x01(\tR\x06signal\x12\x18\n" +
 	"\apercent\x18\x02 \x01(\x01R\apercent\x12\x14\n" +
 	"\x05cause\x18\x03 \x01(\tR\x05cause\x12\x16\n" +
-	"\x06reason\x18\x04 \x01(\tR\x06reason\"\xa0\a\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\"\xbf\a\n" +
 	"\bObserved\x12\x1a\n" +
 	"\bresource\x18\x01 \x01(\tR\bresource\x12\x18\n" +
 	"\arunning\x18\x02 \x01(\tR\arunning\x12\x12\n" +
@@ -13423,7 +13431,9 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\bprogress\x18\r \x01(\bR\bprogress\x12\x14\n" +
 	"\x05fault\x18\x0e \x01(\tR\x05fault\x12\x1b\n" +
 	"\tfault_why\x18\x0f \x01(\tR\bfaultWhy\x12\x1a\n" +
-	"\bstarting\x18\x10 \x01(\bR\bstarting\x12\x1b\n" +
+	"\bstarting\x18\x10 \x01(\bR\bstarting\x12\x1d\n" +
+	"\n" +
+	"long_flush\x18\x12 \x01(\bR\tlongFlush\x12\x1b\n" +
 	"\tno_guests\x18\x11 \x01(\bR\bnoGuests\x122\n" +
 	"\x06backup\x18\xec\x04 \x01(\v2\x19.forestall.v1.BackupStateR\x06backup\x12:\n" +
 	"\tchecksums\x18\x82\x06 \x01(\v2\x1b.forestall.v1.ChecksumStateR\tchecksums\"^\n" +

@@ -77,7 +77,8 @@ func (s *server) observeRunning(ctx context.Context, p *process, o *forestall.Ob
 	if primary && disk.Blocked { // the test commit does not use the binary log, which may be on another disk
 		o.Ready, o.ReadyWhy, o.Commits, o.Progress = false, "a test write to the server's disks has not returned", false, false
 	}
-	o.Progress = o.Progress || primary && !o.Commits && p.disk.Flush.Advances(p.PID)
+	o.LongFlush = primary && !o.Commits && p.disk.Flush.Advances(p.PID)
+	o.Progress = o.Progress || o.LongFlush
 }
 
 // recentStatus runs at most one query at a time, so that a hung server does not accumulate sessions.

@@ -86,7 +86,8 @@ func (v *vitals) observe(ctx context.Context, ref drivers.Ref, r record, accepti
 	if disk.Blocked { // the WAL may be on another disk, which still works
 		o.Commits, o.Progress = false, false
 	}
-	o.Progress = o.Progress || primary && accepting && !o.Commits && v.disk.Flush.Advances(v.server.PID)
+	o.LongFlush = primary && accepting && !o.Commits && v.disk.Flush.Advances(v.server.PID)
+	o.Progress = o.Progress || o.LongFlush
 }
 
 // testCommit commits a logical message, the smallest write that is flushed to disk. It does not wait

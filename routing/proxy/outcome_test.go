@@ -213,13 +213,13 @@ func TestRefusedDatabaseSessionsCountAsFailed(t *testing.T) {
 		protocol, response string
 		failed             uint64
 	}{
-		"PostgreSQL is full": {forestall.ProtocolPostgres, string(fatal("53300", "too many clients")), 1},
-		"a wrong password":   {forestall.ProtocolPostgres, string(fatal("28P01", "wrong password")), 0},
-		"MySQL is full":      {forestall.ProtocolTCP, "\x07\x00\x00\x00\xff\x10\x04Full", 1},
+		"PostgreSQL is full":         {forestall.ProtocolPostgres, string(fatal("53300", "too many clients")), 1},
+		"a wrong password":           {forestall.ProtocolPostgres, string(fatal("28P01", "wrong password")), 0},
+		"MySQL is full":              {forestall.ProtocolTCP, "\x07\x00\x00\x00\xff\x10\x04Full", 1},
 		"relayed PostgreSQL is full": {forestall.ProtocolTCP, string(fatal("53300", "too many clients")), 1},
-		"MariaDB user limit": {forestall.ProtocolTCP, "\x07\x00\x00\x02\xff\xb3\x04Full", 1},
-		"Redis is full":      {forestall.ProtocolTCP, "-ERR max number of clients reached\r\n", 1},
-		"a wrong command":    {forestall.ProtocolTCP, "-ERR unknown command\r\n", 0},
+		"MariaDB user limit":         {forestall.ProtocolTCP, "\x07\x00\x00\x02\xff\xb3\x04Full", 1},
+		"Redis is full":              {forestall.ProtocolTCP, "-ERR max number of clients reached\r\n", 1},
+		"a wrong command":            {forestall.ProtocolTCP, "-ERR unknown command\r\n", 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			m := newHTTPFixture(t, "a")

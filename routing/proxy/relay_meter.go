@@ -19,7 +19,7 @@ type relayMeter struct {
 	*meter
 	connected time.Time
 	timed     bool    // the first request's latency is recorded; a server's greeting may precede that request
-	turns int // responses so far
+	turns     int     // responses so far
 	result    outcome // of the connection
 }
 

@@ -113,16 +113,18 @@ func (s *Store) compare(g *group, r *resource, now time.Time) bool {
 	return t.passed && r.clients.lostAt.Sub(t.ended) > reportInterval*3/2
 }
 
+type period struct{ from, to time.Time }
+
 // othersLose reports whether another active member has lost service too, at the same time or just before. In the
 // second case, the loss has followed a move.
 func (s *Store) othersLose(g *group, id forestall.ResourceID, r *resource, now time.Time) bool {
 	m := &r.service
-	maps.DeleteFunc(g.lostAt, func(_ forestall.ResourceID, at time.Time) bool { return now.Sub(at) > 3*served.Calm(m.Tolerance) })
+	maps.DeleteFunc(g.lostAt, func(_ forestall.ResourceID, p period) bool { return now.Sub(p.to) > 3*served.Calm(m.Tolerance) })
 	if r.address != "" && m.Sum >= max(m.Tolerance*2/3, facts.ConfirmFor) && m.linkAt.Before(m.Since) && r.observed.Running != "no" {
-		g.lostAt[id] = m.LostAt
+		g.lostAt[id] = period{cmp.Or(g.lostAt[id].from, now), m.LostAt}
 	}
-	for other := range g.lostAt {
-		if other != id {
+	for other, p := range g.lostAt {
+		if other != id && p.from.Before(now) { // the result must not depend on the order of the members
 			m.sharedAt = cmp.Or(m.sharedAt, now)
 		}
 	}

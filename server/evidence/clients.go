@@ -30,7 +30,7 @@ type clients struct {
 	servedRemoteAt time.Time // the same, through another node's router
 	dialedRemoteAt time.Time // another node's router opened a connection, timed likewise
 	respondedAt    time.Time // a response began, in any protocol
-	exchangedAt time.Time // one did in an open session, through another node's router
+	exchangedAt    time.Time // one did in an open session, through another node's router
 	advancedAt     time.Time // an HTTP response was in transfer
 	slowAt         time.Time // requests were lost, although overdue ones completed or the throughput was at its peak
 

@@ -24,7 +24,7 @@ type group struct {
 
 	// probesWork is true once the probes of a member have passed on its own node.
 	probesWork bool
-	lostAt     map[forestall.ResourceID]time.Time // see othersLose
+	lostAt     map[forestall.ResourceID]period // see othersLose
 
 	written    forestall.Position // as last reported by the primary
 	offsetSize forestall.Bytes
@@ -126,7 +126,7 @@ func (s *Store) Urgent() []forestall.GroupID {
 func (s *Store) setMembers(id forestall.GroupID, members []forestall.Resource) {
 	g := s.groups[id]
 	if g == nil {
-		g = &group{former: map[string]forestall.ResourceID{}, lostAt: map[forestall.ResourceID]time.Time{}}
+		g = &group{former: map[string]forestall.ResourceID{}, lostAt: map[forestall.ResourceID]period{}}
 		s.groups[id] = g
 	}
 	for _, old := range g.members {

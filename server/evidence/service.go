@@ -79,7 +79,7 @@ func (s *Store) measure(id forestall.ResourceID, r *resource, seen *scheduler.Ob
 	}
 }
 
-// blockedByClient reports whether a primary writes nothing because of a client's script or global lock.
+// blockedByClient reports whether a primary writes nothing because of a client's script, global lock or large commit.
 func (r *resource) blockedByClient(seen *scheduler.Observation, now time.Time) bool {
 	if !r.holdsData || r.address == "" || seen.Commits || now.Sub(r.advancedAt) <= reportTimeout {
 		return false
@@ -87,18 +87,19 @@ func (r *resource) blockedByClient(seen *scheduler.Observation, now time.Time) b
 	if r.serial {
 		return seen.Busy && len(seen.FailingFrom) > 0 && (seen.Failure == forestall.ProbeBusy || !seen.Serving)
 	}
-	return len(seen.FailingFrom) == 0 && len(seen.PassingFrom) > 0 && r.progressedAt.After(r.committedAt) && now.Sub(r.progressedAt) <= clientMemory
+	explained := r.observed.LongFlush || len(seen.FailingFrom) == 0 && len(seen.PassingFrom) > 0
+	return explained && r.progressedAt.After(r.committedAt) && now.Sub(r.progressedAt) <= clientMemory
 }
 
 // diskCrawls reports whether the probes of the primary r time out because its disk completes only a few flushes a
 // second. A disk that is busy with a bulk load is slow too, but then the log grows quickly.
 func (g *group) diskCrawls(r *resource, seen *scheduler.Observation, now time.Time) bool {
 	const slowFlush, fewBytes = 0.25, 1 << 20 // seconds; in recentWrites
-	if len(seen.FailingFrom) == 0 || r.address == "" || len(g.recent) < 2 {
+	if len(seen.FailingFrom) == 0 || r.address == "" || len(g.recent) < 2 || r.observed.LongFlush {
 		return false
 	}
 	flush := r.own("commit.sync.forecast")
-	return flush.Measure >= slowFlush && now.Sub(flush.At) <= clientMemory && g.written.Offset-g.recent[0].position.Offset < fewBytes
+	return flush.Measure >= slowFlush && now.Sub(flush.At) <= clientMemory && g.recent[0].position.Behind(g.written) < fewBytes
 }
 
 // onlyLeaderChecks reports whether all probes are inconclusive, as when no device of a group responds to SNMP.

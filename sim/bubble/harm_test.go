@@ -44,7 +44,7 @@ func TestIncidentRegressions(t *testing.T) {
 func TestLastingIncidentRegressions(t *testing.T) {
 	for name, seed := range map[string]uint64{
 		"primary drops large packets but gets peer grants": 171,
-		"download beside a cold standby": 531,
+		"download beside a cold standby":                   531,
 	} {
 		t.Run(name, func(t *testing.T) { checkIncident(t, generateIncident(seed)) })
 	}

@@ -21,7 +21,7 @@ const (
 // Flush tells a large flush, such as that of an import's commit, from a hung disk. Both block all other commits.
 // The zero value is ready for concurrent use.
 type Flush struct {
-	mu        sync.Mutex // guards all below
+	mu        sync.Mutex        // guards all below
 	written   map[string]uint64 // by device
 	since, at time.Time         // the first and the latest of consecutive calls
 	advanced  time.Time

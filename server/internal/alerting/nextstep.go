@@ -12,6 +12,9 @@ import (
 // toContinue separates the description of an outage from the operator's next step.
 const toContinue = "; to continue the repair: "
 
+// needOperator lists the guards that would block a plain manual failover too.
+var needOperator = []string{"acknowledged-writes", "lease-proof", "hold"}
+
 // nextStep returns the suffix for the GroupDown of g if its repair waits for an operator, and otherwise "".
 func (in ruleInput) nextStep(g forestall.Group) string {
 	op, _ := in.state.Operation(g.Operation)
@@ -33,7 +36,7 @@ func (in ruleInput) nextStep(g forestall.Group) string {
 		if !r.IsActive() || due.IsZero() || in.now.Sub(due) < repairGrace {
 			continue
 		}
-		if veto := d.Vetoed(); veto != nil && d.Source == r.ID && strings.Contains(veto.Lifts, "forestall ") {
+		if veto := d.Vetoed(); veto != nil && d.Source == r.ID && slices.Contains(needOperator, veto.Name) {
 			return toContinue + veto.Lifts
 		}
 		return fmt.Sprintf("%scheck forestall explain %s, then run forestall group failover %[2]s or forestall group restart %[2]s", toContinue, g.Spec.ID)

@@ -51,7 +51,7 @@ var advice = map[Culprit]string{
 	ByObserver: "only some observers have that loss; check their hosts and network paths",
 	ByShared:   "another member has the same loss; check their dependencies, the release and the clients",
 	ByLoad:     "it still completes work; check its log, its load, its connection limit and its dependencies",
-	ByRequest:  "one request, script or lock blocks the others; end it, or add workers to a service",
+	ByRequest:  "one request, commit or lock blocks the others; wait, end it, or add workers to a service",
 }
 
 // Describe returns the loss and its cause, as a phrase that follows the resource's name.

@@ -22,7 +22,7 @@ type Requests struct {
 
 	sent, done, lost float64
 	peak             float64 // the highest value of done while nearly nothing was lost
-	usual float64 // see Learn
+	usual            float64 // see Learn
 	doneAt           time.Time
 	waiting          int // sent since At
 	surge            bool
