@@ -290,22 +290,26 @@ func (s *server) requestCopy(ctx context.Context, donor, address string, f func(
 	return f()
 }
 
-// serveCopies starts the backups that standbys have requested, and reports whether there is any request.
-func (s *server) serveCopies(ctx context.Context, p *process) (bool, error) {
+// serveCopies starts the backups that standbys have requested, and reports whether any request is open.
+// The server notices only every 5 s that a sleeping session has ended, so a finished request can still be visible.
+func (s *server) serveCopies(ctx context.Context, p *process) (open bool, _ error) {
 	requests, err := s.sessions(ctx, func(row mysqllogin.Row) bool {
 		return row["user"] == mysqllogin.User && strings.HasPrefix(row["info"], requestPrefix)
 	})
 	for _, row := range requests {
-		if _, served := p.servedRequests.LoadOrStore(row["id"], true); !served && s.r.MariaDB {
+		sent, served := p.servedRequests.LoadOrStore(row["id"], false)
+		if open = open || sent == false; !served && s.r.MariaDB {
 			go func(s server) { // ends with the connection, or with the server
 				address := strings.TrimSuffix(strings.TrimPrefix(row["info"], requestPrefix), "'")
 				if err := s.sendBackup(context.WithoutCancel(ctx), address); err != nil {
 					s.cfg.Log.Warn("cannot send a copy to a standby", "resource", s.ref.Resource, "node", address, "err", err)
+					return
 				}
+				p.servedRequests.Store(row["id"], true)
 			}(*s)
 		}
 	}
-	return len(requests) > 0, err
+	return open, err
 }
 
 // reporting calls f, and reports the result of progress every second meanwhile.
