@@ -42,7 +42,7 @@ func (s *Store) measure(id forestall.ResourceID, r *resource, seen *scheduler.Ob
 	// The probes of a standby are inconclusive while its primary is away, and fail on the primary's node.
 	silent = silent && (!r.standby || slices.Contains(seen.FailingFrom, r.owner) || s.node(r.owner).notReporting(now))
 	since := seen.SilentSince
-	if r.onlyLeaderChecks(seen) && r.leaderRefused(now) {
+	if r.onlyLeaderChecks(seen) && r.leaderRefused(now) && !s.node(r.owner).notReporting(now) { // otherwise the leader may be the one that is cut off
 		silent, since = true, r.dialedAt.Add(-reportInterval)
 	}
 	if silent || r.rejectsClients(seen) || seen.DiskCrawls {
@@ -95,7 +95,7 @@ func (r *resource) blockedByClient(seen *scheduler.Observation, now time.Time) b
 // second. A disk that is busy with a bulk load is slow too, but then the log grows quickly.
 func (g *group) diskCrawls(r *resource, seen *scheduler.Observation, now time.Time) bool {
 	const slowFlush, fewBytes = 0.25, 1 << 20 // seconds; in recentWrites
-	if len(seen.FailingFrom) == 0 || r.address == "" || len(g.recent) < 2 || r.observed.LongFlush {
+	if !slices.Contains(seen.FailingFrom, r.owner) || r.address == "" || len(g.recent) < 2 || r.observed.LongFlush {
 		return false
 	}
 	flush := r.own("commit.sync.forecast")
@@ -123,7 +123,7 @@ func (s *Store) observeService(g *group, id forestall.ResourceID, r *resource, s
 	m, c := &r.service, &r.clients
 	seen.Transfers = c.transfers(now) && c.lostAt.After(c.respondedAt)
 	seen.Rejecting = now.Sub(c.unfamiliarAt) <= TTL
-	seen.ClientsServed = len(seen.FailingFrom) > 0 || !m.Since.IsZero()
+	seen.ClientsServed = len(seen.FailingFrom) > 0 || seen.Unreachable || !m.Since.IsZero()
 	seen.ClientsServed = seen.ClientsServed && now.Sub(c.respondedAt) <= reportTimeout && now.Sub(c.lostAt) > TTL
 	if m.Since.IsZero() {
 		m.dueSince, m.trial, m.sharedAt = time.Time{}, trial{}, time.Time{}

@@ -53,3 +53,11 @@ func TestVMThatCannotMigrateOffLossyLinkIsRestartedElsewhere(t *testing.T) {
 		}
 	})
 }
+
+func TestLeaderAloneCannotFailResourceWithInconclusiveProbes(t *testing.T) {
+	in := incidentOf(hostContact, func(g forestall.GroupSpec) bool {
+		return g.Postgres != nil && g.Postgres.Sync == 1 && g.Policy.OnFailure.Grace == 0
+	})
+	in.before, in.lasts = brokenProbes, 30*time.Second
+	checkIncident(t, in)
+}

@@ -93,7 +93,7 @@ func Serves(r *forestall.Resource, seen *Observation, now time.Time) (serves boo
 	case is.Reach == Overloaded:
 		return true, fmt.Sprintf("%s completes work, but its probes fail (%s); check its load, connection limit and dependencies", r.ID, probe)
 	case seen.Unreachable:
-		return false, fmt.Sprintf("%s is unreachable from other hosts; check that %s runs, and its network and firewall", r.ID, r.Node)
+		return seen.ClientsServed, fmt.Sprintf("%s is unreachable from other hosts; check that %s runs, and its network and firewall", r.ID, r.Node)
 	case seen.Rejecting:
 		return true, fmt.Sprintf("%s fails requests of a kind that it has never served; check its log and those clients", r.ID)
 	}
