@@ -24,10 +24,11 @@ type positions struct {
 	// failedAt is when the primary was marked failed, or zero. blocked is true if no operation repairs it.
 	failedAt  time.Time
 	blocked   bool
-	stopped   bool            // its last report shows that it accepts no writes
-	cutOffAt  time.Time       // its first report since no other node reaches it, or zero
-	countedAt time.Time       // the last report with a position that counted
-	window    []primaryReport // of the last recentWrites in which it could have clients, oldest first
+	stopped   bool               // its last report shows that it accepts no writes
+	cutOffAt  time.Time          // its first report since no other node reaches it, or zero
+	countedAt time.Time          // the last report with a position that counted
+	granted   forestall.Position // the highest one from peer grants that has been considered
+	window    []primaryReport    // of the last recentWrites in which it could have clients, oldest first
 	standbys  map[forestall.ResourceID]*standbyPositions
 }
 
@@ -68,11 +69,8 @@ func (s *Store) notePositions(g *group, o forestall.Observed) {
 			own.Replayed = d.Replayed
 		}
 		// Probes need a moment to show that a silent primary is cut off. The agent repeats these positions.
-		if o.Granted.Primary.Known() && o.At.Sub(g.writtenAt) > TTL && p.mayHaveClients(s.resources[p.primary], true, o.At) {
-			p.countedAt = o.At
-			for _, each := range p.standbys {
-				each.Required, each.Primary = each.Required.Max(o.Granted.Required), each.Primary.Max(o.Granted.Primary)
-			}
+		if o.Granted.Primary.Known() && o.At.Sub(g.writtenAt) > TTL {
+			p.noteGrants(s.resources[p.primary], o.Granted, o.At)
 		}
 	case o.Resource != g.primary:
 	case d != nil && d.Role == forestall.RoleWriter:
@@ -93,6 +91,23 @@ func (s *Store) notePositions(g *group, o forestall.Observed) {
 	g.raiseRequired(o.At)
 }
 
+// noteGrants requires the positions from the peer grants of the silent primary r. The router on its host does not
+// report either, so writes that continue after the time for a failover may be those of clients.
+func (p *positions) noteGrants(r *resource, granted forestall.StandbyPositions, at time.Time) {
+	writes := p.granted.Less(granted.Primary)
+	p.granted = p.granted.Max(granted.Primary)
+	if p.mayHaveClients(r, true, at) || writes && p.failoverOverdue(r, at) {
+		p.countedAt = at
+		for _, each := range p.standbys {
+			each.Required, each.Primary = each.Required.Max(granted.Required), each.Primary.Max(granted.Primary)
+		}
+	}
+}
+
+func (p *positions) failoverOverdue(r *resource, at time.Time) bool {
+	return at.Sub(p.cutOffAt) > r.tolerance()+recentWrites
+}
+
 // mayHaveClients reports whether the writes of the primary r count. While no other node reaches it, its own
 // probes keep writing, which must not prevent its failover. That takes about the tolerance. If it is
 // delayed, the writes count again unless the primary has failed and no router sees a client.
@@ -109,7 +124,7 @@ func (p *positions) mayHaveClients(r *resource, silent bool, at time.Time) bool 
 	default:
 		p.cutOffAt = at
 	}
-	return at.Sub(p.cutOffAt) > r.tolerance()+recentWrites && (p.failedAt.IsZero() || at.Sub(r.clients.activeAt) <= recentWrites)
+	return p.failoverOverdue(r, at) && (p.failedAt.IsZero() || at.Sub(r.clients.activeAt) <= recentWrites)
 }
 
 // primarySilent reports whether this leader has no current position from the primary's agent.

@@ -28,6 +28,8 @@ func TestPositionsFromPeerGrants(t *testing.T) {
 		behind bool
 	}{
 		"cut off, then fenced without probes": {func(p *asyncPair) { fail(p.runOnGrants(11, probesFail)).runOnGrants(15, 0) }, false},
+		"failed, but it keeps its grants":     {func(p *asyncPair) { fail(p.runOnGrants(11, probesFail)).runOnGrants(60, probesFail) }, true},
+		"failed, and its grants have ended":   {func(p *asyncPair) { fail(p.runOnGrants(11, probesFail)).run(60, primaryLost|probesFail) }, false},
 		"only the leader is cut off":          {func(p *asyncPair) { p.runOnGrants(15, 0) }, true},
 		"cut off after long":                  {func(p *asyncPair) { p.runOnGrants(40, 0).runOnGrants(11, probesFail) }, true},
 		"cut off, but not marked failed":      {func(p *asyncPair) { p.runOnGrants(30, probesFail) }, true},
