@@ -172,6 +172,9 @@ func (in *intake) renewStored(sl *slot, at time.Time) bool {
 	if e.At, e.Measure, sl.at = at.UTC(), sl.measure, at.UnixNano(); in.from == r.owner {
 		r.noteReport(e.At)
 	}
+	if sl.probe {
+		r.noteProbe(e, e, in.now)
+	}
 	if sl.probe && !r.readyAt.IsZero() {
 		r.probed, r.passed = r.probed+1, r.passed+1
 	}
