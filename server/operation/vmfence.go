@@ -57,8 +57,8 @@ func (r run) fenceLostHost() Step {
 }
 
 // unmanageable reports whether the VM fails its probes on all nodes, while its agent reports but cannot find out
-// its state. An agent that has just returned may be about to. No guest must run there, because it may be a working one
-// that Forestall does not manage, or the VM in a reboot.
+// its state. An agent that has just returned may be about to. The host must run no guest at all, because a
+// power-off would end unmanaged guests, or the VM during a reboot.
 func (r run) unmanageable() bool {
 	seen := r.v.Seen[r.src.ID]
 	return seen.Running == "unknown" && seen.Failing && seen.Report != nil && seen.Report.NoGuests && !r.justReturned(r.src.Node)
@@ -71,7 +71,9 @@ func (r run) avoidKill() *Step {
 	current := seen.At.After(r.op.CreatedAt)
 	d, _ := r.s.Decision(r.op.Decision)
 	switch {
-	case r.op.Manual != nil, current && seen.Running == "no", d.Class == fsm.ClassImpaired:
+	case r.op.Manual != nil, current && seen.Running == "no":
+		return nil
+	case d.Class == fsm.ClassImpaired && seen.Evidence != nil && !seen.Evidence.Service.DueSince.IsZero():
 		return nil
 	case current && d.Class == fsm.ClassLostStorage && r.v.Guest == forestall.GuestFailing:
 		return nil
