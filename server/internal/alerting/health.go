@@ -73,7 +73,7 @@ func (in ruleInput) healthAlerts(g forestall.Group) (out []forestall.Alert) {
 // ended after about twice the tolerance. With a short tolerance, the alert's delay would hide such an outage.
 func (in ruleInput) repairedLate(g forestall.Group) (id forestall.ResourceID, since time.Time) {
 	const unseen = 1500 * time.Millisecond // from the fault until the next probe is sent
-	if g.Spec.Listen != nil || in.isFiring(GroupDown, g) {
+	if g.Spec.Listen != nil || in.now.Sub(g.MovedAt) > 2*unseen || in.isFiring(GroupDown, g) {
 		return "", since
 	}
 	working := 0

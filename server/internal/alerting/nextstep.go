@@ -25,7 +25,7 @@ func (in ruleInput) nextStep(g forestall.Group) string {
 	case in.now.Sub(op.StepSince) < repairGrace+g.Spec.Tolerance():
 		return ""
 	default:
-		return fmt.Sprintf("%sfind out with forestall operation describe %s what the %s waits for", toContinue, op.ID, op.Kind)
+		return fmt.Sprintf("%srun forestall operation describe %s to see why the %s is waiting", toContinue, op.ID, op.Kind)
 	}
 	d, _ := in.state.Decision(g.LastDecision)
 	for _, r := range in.state.ResourcesOf(g.Spec.ID) {
