@@ -73,15 +73,6 @@ func (r *incidentRun) flap(f partialFault) {
 	}
 }
 
-// repetitions returns how often the fault hits a group. Each flap counts if the group does not tolerate it.
-func (in incident) repetitions(g groupPlan) int {
-	first := tolerancesOf(in.groups[0].GroupSpec).tolerance
-	if (in.fault == flappingLink || in.fault == periodicStall) && first*7/10 > tolerated(tolerancesOf(g.GroupSpec).tolerance) {
-		return int(in.lasts / (first * 11 / 10))
-	}
-	return in.times
-}
-
 // suffers reports whether a fault of the first group is present in a process. A restart ends it.
 func (r *incidentRun) suffers(i fake.Instance, kind faultKind) bool {
 	r.network.RLock()

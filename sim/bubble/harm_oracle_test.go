@@ -126,8 +126,6 @@ func (c comparison) mayPowerOff(host string) bool {
 	}
 	silent := f.kind == networkStall || f.host == host && slices.Contains([]faultKind{hostIsolation, outboundLoss, inboundLoss, cpuStall}, f.kind)
 	silent = silent || f.host == host && slices.Contains([]faultKind{largePackets, packetLoss, flappingLink, periodicStall, noHypervisor}, f.kind)
-	// Nothing else can fence an external writer.
-	silent = silent || f.host == host && c.in.groups[0].External != nil && slices.Contains([]faultKind{instanceHang, hangBehindProxy}, f.kind)
 	return silent && slices.ContainsFunc(c.in.groups, func(g groupPlan) bool {
 		return g.WriterPolicy != forestall.Multi && slices.Contains(c.auto.active[g.ID], host) && c.in.lasts > tolerated(tolerancesOf(g.GroupSpec).powerOffAfter)
 	})
@@ -198,8 +196,7 @@ func (c comparison) violationsOf(g groupPlan) (all []string) {
 		}
 	}
 	// Each repetition of a fault, and each active instance that it hits, can justify an action.
-	times := c.in.repetitions(g)
-	actions := times * len(c.auto.active[g.ID])
+	actions := c.in.times * len(c.auto.active[g.ID])
 	var cuts, kills int
 	if justified >= oneSwitchover {
 		cuts = actions
@@ -231,6 +228,6 @@ func (c comparison) violationsOf(g groupPlan) (all []string) {
 		check("outage beyond the fault", slices.ContainsFunc(slices.Concat(auto.failed, observe.failed), func(at time.Duration) bool { return !c.explained(g, at) }))
 	}
 	added := time.Duration(len(auto.failed)-len(observe.failed)) * requestEvery
-	check("served worse", added > time.Duration(times)*(justified.cost(g)+resumeTime))
+	check("served worse", added > time.Duration(c.in.times)*(justified.cost(g)+resumeTime))
 	return all
 }

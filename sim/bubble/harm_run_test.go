@@ -77,7 +77,6 @@ func startIncident(t *testing.T, in incident, autonomy forestall.Autonomy) *inci
 	r.simulatedFleet = startFleet(t, in.layout)
 	r.started.Store(true)
 	r.world.Impair(r.impairment)
-	r.world.SetReporting(func(at string) bool { return r.reportsToLeader(at) && !r.crosses(largePackets, clientLocation, at) })
 	for deadline := time.Now().Add(restoreBound); r.lacking() != ""; r.pass(time.Second) {
 		if time.Now().After(deadline) {
 			t.Fatalf("not started: %s", r.lacking())

@@ -125,7 +125,6 @@ func (all requests) mostlyLostFor(period time.Duration) (end time.Time, found bo
 // statusLog is what Forestall has done and shown during a fault.
 type statusLog struct {
 	actions   []string
-	summary   string // of GroupDown
 	actedAt   time.Time
 	alarmedAt time.Time   // it first had a critical alert, and a state other than Active
 	raised    []time.Time // the start of each GroupDown
@@ -147,9 +146,6 @@ func (l *statusLog) add(s *site) {
 	for _, a := range status.GetAlertList() {
 		if a.GetSeverity() == "critical" && s.state().GetGroup().GetState() != "Active" && l.alarmedAt.IsZero() {
 			l.alarmedAt = time.Now()
-		}
-		if a.GetName() == "GroupDown" {
-			l.summary = a.GetSummary()
 		}
 		if since := a.GetSince().AsTime(); a.GetName() == "GroupDown" && !slices.ContainsFunc(l.raised, since.Equal) {
 			l.raised = append(l.raised, since)

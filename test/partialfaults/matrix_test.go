@@ -40,7 +40,6 @@ type expectation int
 const (
 	repair expectation = iota // clients are served again while the fault lasts
 	keep                      // nothing is moved or restarted
-	page                      // only a power-off of a responding host would help; the alert names the command, and that repairs it
 )
 
 // fault is a row of the matrix. It hits the active instance.
@@ -87,8 +86,7 @@ var matrix = []fault{
 	{"link/down", all, repair, func(s *site) { s.cut(true) }, ""},
 	{"link/one outage", all, keep, func(s *site) { s.once(s.cut) }, ""},
 	{"link/flapping", databases + " vm", repair, func(s *site) { s.periodically(s.cut) }, ""},
-	{"link/large packets", processes, repair, func(s *site) { s.link(lan.Link{MTU: 1400}) }, sampled},
-	{"link/large packets", "vm", page, func(s *site) { s.link(lan.Link{MTU: 1400}) }, ""},
+	{"link/large packets", all, repair, func(s *site) { s.link(lan.Link{MTU: 1400}) }, sampled},
 	{"link/heavy loss", processes, repair, func(s *site) { s.link(lan.Link{Loss: 0.35}) }, ""},
 	{"link/light loss", processes, keep, func(s *site) { s.link(lan.Link{Loss: 0.02}) }, ""},
 	{"path/to the server", processes, keep, func(s *site) { s.path("s1", lan.Link{Cut: true}) }, ""},
@@ -146,10 +144,7 @@ func play(s *site, f fault) {
 	f.inject(s)
 	began, status := time.Now(), new(statusLog)
 	for ticks := time.Tick(time.Second); ; <-ticks {
-		if status.add(s); f.want == page && strings.Contains(status.summary, "forestall group failover "+group) {
-			s.run("group", "failover", group, "--yes")
-			f.want, status.actedAt = repair, time.Now()
-		}
+		status.add(s)
 		repaired := len(status.actions) > 0 && !strings.HasSuffix(status.actions[0], "running") && min(load.calmFor(), time.Since(status.actedAt)) >= servedFor
 		if took := time.Since(began); f.want == keep && took >= keptFor || f.want == repair && repaired {
 			break
