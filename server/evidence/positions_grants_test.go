@@ -19,6 +19,7 @@ func (p *asyncPair) runOnGrants(seconds int, faults pairFault) *asyncPair {
 }
 
 func TestPositionsFromPeerGrants(t *testing.T) {
+	const untilLimit = 3 + 15 - 11 // the tolerance of this group and 15 s, less the time until it fails
 	fail := func(p *asyncPair) *asyncPair {
 		p.resources[0].Health, p.resources[0].HealthSince = forestall.HealthFailed, at(p.second)
 		return p
@@ -27,7 +28,8 @@ func TestPositionsFromPeerGrants(t *testing.T) {
 		play   func(*asyncPair)
 		behind bool
 	}{
-		"cut off, then fenced without probes": {func(p *asyncPair) { fail(p.runOnGrants(11, probesFail)).runOnGrants(15, 0) }, false},
+		"cut off, then fenced without probes": {func(p *asyncPair) { fail(p.runOnGrants(11, probesFail)).runOnGrants(untilLimit, 0) }, false},
+		"fenced too late":                     {func(p *asyncPair) { fail(p.runOnGrants(11, probesFail)).runOnGrants(untilLimit+2, 0) }, true},
 		"failed, but it keeps its grants":     {func(p *asyncPair) { fail(p.runOnGrants(11, probesFail)).runOnGrants(60, probesFail) }, true},
 		"failed, and its grants have ended":   {func(p *asyncPair) { fail(p.runOnGrants(11, probesFail)).run(60, primaryLost|probesFail) }, false},
 		"only the leader is cut off":          {func(p *asyncPair) { p.runOnGrants(15, 0) }, true},
