@@ -68,13 +68,12 @@ func (s *Store) notePositions(g *group, o forestall.Observed) {
 		if d != nil && (own.Replayed.Less(d.Replayed) || g.streams(d) && o.Ready && d.Received.Contains(own.Primary)) {
 			own.Replayed = d.Replayed
 		}
-		// Probes need a moment to show that a silent primary is cut off. The agent repeats these positions.
-		if o.Granted.Primary.Known() && o.At.Sub(g.writtenAt) > TTL {
-			p.noteGrants(s.resources[p.primary], o.Granted, o.At)
+		if o.Granted.Primary.Known() && g.primarySilent(o.At) {
+			g.noteGrants(s.resources[p.primary], o.Granted, o.At)
 		}
 	case o.Resource != g.primary:
 	case d != nil && d.Role == forestall.RoleWriter:
-		if p.stopped = false; d.Received.Known() && p.mayHaveClients(s.resources[p.primary], false, o.At) {
+		if p.stopped = false; d.Received.Known() && p.counts(s.resources[p.primary], true, false, o.At) {
 			p.countedAt = o.At
 			p.window = slices.DeleteFunc(append(p.window, primaryReport{d.Received, o.At}), func(r primaryReport) bool {
 				return o.At.Sub(r.at) > recentWrites+reportInterval || d.Received.Less(r.position)
@@ -91,40 +90,43 @@ func (s *Store) notePositions(g *group, o forestall.Observed) {
 	g.raiseRequired(o.At)
 }
 
-// noteGrants requires the positions from the peer grants of the silent primary r. The router on its host does not
-// report either, so writes that continue after the time for a failover may be those of clients.
-func (p *positions) noteGrants(r *resource, granted forestall.StandbyPositions, at time.Time) {
+// noteGrants records the positions from the peer grants of the silent primary r.
+func (g *group) noteGrants(r *resource, granted forestall.StandbyPositions, at time.Time) {
+	p := &g.positions
+	for _, each := range p.standbys {
+		each.Primary = each.Primary.Max(granted.Primary)
+	}
+	// Probes need a moment to show that it is cut off. The agent repeats these positions.
+	if at.Sub(g.writtenAt) <= TTL {
+		return
+	}
 	writes := p.granted.Less(granted.Primary)
-	p.granted = p.granted.Max(granted.Primary)
-	if p.mayHaveClients(r, true, at) || writes && p.failoverOverdue(r, at) {
+	if p.granted = p.granted.Max(granted.Primary); p.counts(r, writes || p.failedAt.IsZero(), true, at) {
 		p.countedAt = at
 		for _, each := range p.standbys {
-			each.Required, each.Primary = each.Required.Max(granted.Required), each.Primary.Max(granted.Primary)
+			each.Required = each.Required.Max(granted.Required)
 		}
 	}
 }
 
-func (p *positions) failoverOverdue(r *resource, at time.Time) bool {
-	return at.Sub(p.cutOffAt) > r.tolerance()+recentWrites
-}
-
-// mayHaveClients reports whether the writes of the primary r count. While no other node reaches it, its own
-// probes keep writing, which must not prevent its failover. That takes about the tolerance. If it is
-// delayed, the writes count again unless the primary has failed and no router sees a client.
+// counts reports whether the standbys must reach a position of the primary r. While no other node reaches it, its
+// own probes keep writing, which must not prevent its failover. That takes about the tolerance. If it still writes
+// after that, the writes may be those of clients on its host.
 // silent is true if the leader has lost it too, which confirms the probes.
-func (p *positions) mayHaveClients(r *resource, silent bool, at time.Time) bool {
+func (p *positions) counts(r *resource, writes, silent bool, at time.Time) bool {
 	if r == nil {
 		return true
 	}
+	pooled := at.Sub(r.clients.exchangedAt) <= reportInterval // open sessions can work although all probes fail
 	switch cutOff := !r.unreachableSince.IsZero() || silent && !r.unreachedSince.IsZero(); {
-	case !p.cutOffAt.IsZero() && (cutOff || !p.failedAt.IsZero()): // it is not probed while it is being fenced
-	case !cutOff, r.unreachedSince.Sub(p.countedAt) > TTL: // this position may include writes from before the cut
+	case !pooled && !p.cutOffAt.IsZero() && (cutOff || !p.failedAt.IsZero()): // it is not probed while it is being fenced
+	case pooled, !cutOff, r.unreachedSince.Sub(p.countedAt) > TTL: // this position may include writes from before the cut
 		p.cutOffAt = time.Time{}
 		return true
 	default:
 		p.cutOffAt = at
 	}
-	return p.failoverOverdue(r, at) && (p.failedAt.IsZero() || at.Sub(r.clients.activeAt) <= recentWrites)
+	return writes && at.Sub(p.cutOffAt) > r.tolerance()+recentWrites
 }
 
 // primarySilent reports whether this leader has no current position from the primary's agent.

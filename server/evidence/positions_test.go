@@ -31,6 +31,7 @@ const (
 	standbySilent
 	standbyStalled
 	probesFail
+	sessionsWork
 )
 
 func newAsyncPair(t *testing.T) *asyncPair {
@@ -72,6 +73,9 @@ func (p *asyncPair) run(seconds int, faults pairFault) *asyncPair {
 		}
 		if faults&primaryCutOff != 0 {
 			p.leader.resources["shop-1"].unreachableSince = now
+		}
+		if faults&sessionsWork != 0 {
+			p.leader.resources["shop-1"].clients.exchangedAt = now
 		}
 		if faults&probesFail != 0 {
 			p.leader.Report("north-1", now, []forestall.Evidence{{Resource: "shop-1", Signal: "probe.write", Value: 1, PassedBefore: true, At: now, TTL: forestall.Duration(TTL)}}, nil, nil)
