@@ -38,7 +38,7 @@ func connectLocal(ctx context.Context, ref drivers.Ref, p resourceDir, port int)
 	if err != nil {
 		return nil, err
 	}
-	return pgx.ConnectConfig(ctx, cfg)
+	return pglogin.Connect(ctx, cfg, p.Run())
 }
 
 // localConnConfig returns the connection settings for connectLocal.

@@ -119,6 +119,23 @@ func TestPrimaryMustCommitWrite(t *testing.T) {
 		for s.SQL(t, "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'forestall-probe'") != "0" {
 		}
 	})
+	t.Run("logins that wait for a lock do not use up the connections", func(t *testing.T) {
+		s.SQL(t, "ALTER ROLE app SUPERUSER")
+		hold := client(t, s)
+		if _, err := hold.Exec(t.Context(), "SELECT count(*) FROM pg_locks; BEGIN; LOCK pg_authid"); err != nil {
+			t.Fatal(err)
+		}
+		hasty, waiting := w, 0
+		hasty.Spec.Timeout = forestall.Duration(100 * time.Millisecond)
+		for range 8 {
+			expectFailure(t, hasty, forestall.ProbeNoResponse, "no result")
+		}
+		if err := hold.QueryRow(t.Context(), "SELECT count(*) FROM pg_locks WHERE NOT granted").Scan(&waiting); err != nil || waiting > 5 {
+			t.Errorf("%d sessions wait: %v", waiting, err)
+		}
+		pglogin.Close(hold)
+		expect(t, w, probes.Pass, "committed")
+	})
 	t.Run("too many blocked probes fail without another write", func(t *testing.T) {
 		var sleeping sync.WaitGroup
 		defer sleeping.Wait()

@@ -82,7 +82,7 @@ func (o *Opener) Open(ctx context.Context, l Login, address, name string, settin
 	if cfg.Password, err = o.Password(ctx, l); err != nil {
 		return nil, err
 	}
-	c, err := pgx.ConnectConfig(ctx, cfg)
+	c, err := Connect(ctx, cfg, address)
 	if Refused(err) {
 		o.forget(l)
 	}
@@ -131,7 +131,7 @@ func preferTLS(dial pgconn.DialFunc) pgconn.DialFunc {
 		}
 		switch {
 		case err == nil && answer[0] == 'S':
-			return tls.Client(c, &tls.Config{InsecureSkipVerify: true}), nil // sslmode=prefer does not verify the server
+			return tls.Client(watched(ctx, c), &tls.Config{InsecureSkipVerify: true}), nil // sslmode=prefer does not verify the server
 		case err == nil && answer[0] == 'N':
 			return c, nil
 		case err == nil:
