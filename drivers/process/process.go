@@ -322,14 +322,14 @@ func (d *Driver) Drill(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 		return drivers.Result{Address: r.Address(ref.Host), Message: "the worker's program and user exist; it was not started"}, ref.Wrap("drill", d.checkLaunch(ref, 0))
 	}
 	spec := *ref.Spec.Process
-	spec.Port = 0
+	spec.Port, spec.StopGrace = 0, min(spec.StopGrace, forestall.Duration(4*time.Second)) // it has no clients
 	copyRef := drillRef(ref)
 	copyRef.Spec.Process = &spec
 	if _, err := d.remove(ctx, copyRef); err != nil { // clean up after an interrupted drill
 		return drivers.Result{}, ref.Wrap("drill", err)
 	}
 	message, err := d.runDrill(ctx, ref, copyRef, r)
-	rctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
+	rctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 30*time.Second) // a slow exit on a busy host must not fail the drill
 	defer cancel()
 	if _, rerr := d.remove(rctx, copyRef); err == nil {
 		err = rerr
