@@ -92,7 +92,7 @@ func (x *exchange) accept() {
 	if switched || x.res.StatusCode == http.StatusOK && strings.HasPrefix(header(x.res.Header, "Content-Type"), eventStream) {
 		x.meter.update(func(now time.Time) {
 			x.meter.end(served, now)
-			x.meter.streams = switched
+			x.meter.streams, x.meter.events = switched, !switched
 		})
 		x.req.markEndless()
 	}

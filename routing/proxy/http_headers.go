@@ -90,7 +90,7 @@ func (r *request) prepare() {
 	if r.http2 && h["User-Agent"] == nil {
 		h["User-Agent"] = nil // stops net/http from adding its own
 	}
-	r.kind, r.targetHash, r.due = pace.KindOf(r.Method, r.target), maphash.String(targetSeed, r.target), !r.grpc
+	r.kind, r.targetHash, r.due = pace.KindOf(r.Method+r.upgrade, r.target), maphash.String(targetSeed, r.target), !r.grpc
 	r.atWill = header(h, "Accept") == eventStream || strings.Contains(header(h, "Prefer"), "wait=") || pace.Waits(r.target)
 	if r.upload = r.client.upload(); r.upload != nil && r.ProtoMajor == 2 && r.ContentLength < 0 {
 		r.upload.gather()

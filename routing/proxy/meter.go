@@ -25,6 +25,7 @@ type meter struct {
 	expected
 	open    bool      // the request has no outcome yet
 	streams bool      // the two sides do not take turns, as in a WebSocket
+	events  bool      // the response is an event stream, which counts as served
 	sawHTTP bool      // a relayed connection has carried an HTTP/1 request
 	began   time.Time // of the request
 	asked   time.Time // when the request was sent; zero once its response has begun
@@ -170,11 +171,13 @@ func (m *meter) report(s *forestall.EndpointStatus, now time.Time) {
 	if !m.streams && !m.asked.IsZero() {
 		s.LongestWait = max(s.LongestWait, forestall.Duration(now.Sub(m.asked)))
 	}
+	// An event stream may have taken the last worker, unless later requests got a response.
+	occupies := m.open || m.events && m.respondedAt.Sub(m.began) <= advancingFor
 	if m.overdue(now) {
 		if s.Stalled++; !m.familiar(unanswered) {
 			s.Unfamiliar++
 		}
-	} else if m.open && m.asked.IsZero() && (now.Sub(m.heard) <= advancingFor || m.quiet.IsZero()) { // or the client is slow
+	} else if occupies && m.asked.IsZero() && (now.Sub(m.heard) <= advancingFor || m.quiet.IsZero()) { // or the client is slow
 		s.Advancing++
 	}
 }

@@ -179,6 +179,26 @@ func TestOpenRequestsShowWhetherTheyAdvance(t *testing.T) {
 	})
 }
 
+func TestEventStreamAdvancesIfItMayOccupyTheLastWorker(t *testing.T) {
+	eachVersion(t, func(t *testing.T, p *Proxy, client *http.Client, _ *prometheus.Registry) {
+		go play(client, "/events", "events "+strings.Repeat("data 1s ", 20), time.Minute)
+		for _, want := range []int{1, 0} {
+			if time.Sleep(5 * time.Second); counts(t, p, "a").Advancing != want {
+				t.Errorf("%+v, want %d advancing", counts(t, p, "a"), want)
+			}
+			play(client, "/page", "200", time.Second)
+		}
+		time.Sleep(time.Minute)
+	})
+}
+
+func TestUpgradeIsAnotherKindOfRequest(t *testing.T) {
+	const head = "GET /socket HTTP/1.1\r\nHost: a\r\n"
+	if expectedFor([]byte(head+"Upgrade: websocket\r\n\r\n")).kind == expectedFor([]byte(head+"\r\n")).kind {
+		t.Error("a WebSocket makes plain requests for its URL familiar")
+	}
+}
+
 func TestSlowUploadIsNotTheFaultOfTheEndpoint(t *testing.T) {
 	eachVersion(t, func(t *testing.T, p *Proxy, client *http.Client, _ *prometheus.Registry) {
 		body, source := io.Pipe()

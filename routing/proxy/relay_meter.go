@@ -60,6 +60,9 @@ func expectedFor(request []byte) expected {
 	if !bytes.HasPrefix(version, []byte("HTTP/1.")) {
 		return expected{kind: pace.Session}
 	}
+	if bytes.Contains(request, []byte("pgrade: websocket")) {
+		method = []byte("websocket")
+	}
 	waits := pace.Waits(string(target)) || bytes.Contains(request, []byte(eventStream)) || bytes.Contains(request, []byte("refer: wait="))
 	return expected{kind: pace.KindOf(string(method), string(target)), targetHash: maphash.Bytes(targetSeed, target), due: true, atWill: waits}
 }
