@@ -25,9 +25,13 @@ type trial struct {
 	began, ended time.Time
 	done, lost   int // the totals of the other members when it began
 	passed       bool
+	deserted     bool      // its probes pass, but its clients stay with the others
+	futileAt     time.Time // the other members were last losing most of the diverted requests
 }
 
 func (t *trial) diverts() bool { return !t.began.IsZero() && t.ended.IsZero() }
+
+func (t *trial) failed() bool { return !t.ended.IsZero() && !t.passed }
 
 // pending reports whether the instance's first requests after the trial are still awaited.
 func (t *trial) pending(now time.Time) bool {
@@ -57,7 +61,7 @@ func (s *Store) attribute(g *group, id forestall.ResourceID, r *resource, seen *
 		return facts.ByRequest, compared
 	case compared:
 		return facts.ByInstance, true
-	case shared, !m.trial.ended.IsZero() && !m.trial.passed, s.othersFailProbes(g, r, now):
+	case shared, m.trial.failed(), s.othersFailProbes(g, r, now):
 		return facts.ByShared, false
 	case recent(m.probedAt):
 	case len(seen.PassingFrom) > 0 && !recent(c.lastError) && (c.sparesRouter(m.Since) || r.holdsData && recent(c.failedAt)):
@@ -88,13 +92,14 @@ func (s *Store) moveHelps(g *group, r *resource, cause facts.Culprit, now time.T
 }
 
 // compare runs a trial while r loses requests that another member could take. It reports whether they were served
-// there, and r still loses them afterwards.
+// there, and r still loses them afterwards, or its clients stay there, as a connection pool does.
 func (s *Store) compare(g *group, r *resource, now time.Time) bool {
 	m, t := &r.service, &r.service.trial
 	var done, lost int
+	var servedAt time.Time
 	for _, id := range g.members {
 		if other := s.resources[id]; other != nil && other != r {
-			done, lost = done+other.clients.done, lost+other.clients.lost
+			done, lost, servedAt = done+other.clients.done, lost+other.clients.lost, latest(servedAt, other.clients.respondedAt)
 		}
 	}
 	expected := float64(done-t.done+lost-t.lost) * max(m.Recent, r.clients.requests.Lost())
@@ -107,10 +112,17 @@ func (s *Store) compare(g *group, r *resource, now time.Time) bool {
 	case t.diverts() && (now.Sub(t.began) >= trialFor && expected >= trialLosses || now.Sub(t.began) >= dropAfter):
 		t.ended, t.passed = now, true
 	}
+	if t.diverts() && lost-t.lost > done-t.done {
+		t.futileAt = now
+	}
 	if t.passed && now.Sub(t.ended) <= reportTimeout { // the last requests become overdue only now
 		t.passed = float64(lost-t.lost) < expected/trialLosses
 	}
-	return t.passed && r.clients.lostAt.Sub(t.ended) > reportInterval*3/2
+	if t.failed() && !t.futileAt.IsZero() {
+		m.sharedAt = cmp.Or(m.sharedAt, now)
+	}
+	t.deserted = t.passed && servedAt.Sub(t.ended) > TTL && latest(r.clients.respondedAt, m.probedAt).Before(t.began)
+	return t.deserted || t.passed && r.clients.lostAt.Sub(t.ended) > reportInterval*3/2
 }
 
 type period struct{ from, to time.Time }

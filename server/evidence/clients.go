@@ -35,8 +35,8 @@ type clients struct {
 	slowAt         time.Time // requests were lost, although overdue ones completed or the throughput was at its peak
 
 	lostAt       time.Time // a request failed or became overdue
-	endedAt      time.Time // one failed, or its client gave up
-	gaveUpAt     time.Time // the latter
+	endedAt      time.Time // one failed, or many clients gave up
+	gaveUpAt     time.Time // a client gave up
 	lastError    time.Time // one got a server error
 	unfamiliarAt time.Time // one did whose kind has never been served
 }
@@ -91,6 +91,9 @@ func (r *resource) noteOutcomes(node forestall.NodeID, before, e *forestall.Endp
 	exchanges := int(e.Exchanges - min(e.Exchanges, before.Exchanges))
 	if e.Served == 0 { // the router sees only sessions, and the responses in them
 		done = int(more.Total) - lost + exchanges
+		if (e.Latency != forestall.LatencyCounts{}) && (more.Latency == forestall.LatencyCounts{}) { // the kernel accepts connections for a hung process too
+			done = exchanges
+		}
 	}
 	if at.Sub(r.allFailedAt) > reportTimeout {
 		lost -= unfamiliar
@@ -113,7 +116,7 @@ func (r *resource) noteOutcomes(node forestall.NodeID, before, e *forestall.Endp
 	mark(&router.doneAt, at, done > 0)
 	mark(&router.lostAt, at, lost > 0)
 	mark(&c.lostAt, at, lost > 0)
-	mark(&c.endedAt, at, more.Lost() > 0)
+	mark(&c.endedAt, at, c.requests.GiveUp(int(more.Unanswered)) || more.Lost() > more.Unanswered)
 	mark(&c.gaveUpAt, at, more.Unanswered > 0)
 	mark(&c.lastError, at, more.Errors > 0 && lost > 0 && !r.holdsData)
 	mark(&c.unfamiliarAt, at, more.Errors > 0 && unfamiliar > 0)

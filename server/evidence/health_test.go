@@ -74,6 +74,7 @@ func play(t *testing.T, edit func(*service), fault func(i int) second, visit fun
 		active.Served, active.Errors, active.LongestWait = active.Served+is.served, active.Errors+is.errors, forestall.Duration(is.waiting)
 		active.Total, active.Failed = active.Total+is.connected, active.Failed+is.failed
 		standby.Served, standby.Errors = standby.Served+is.standbyServed, standby.Errors+is.standbyErrors
+		standby.Total = standby.Served + standby.Errors
 		s.Tick(group, now)
 		s.Report("n1", now, []forestall.Evidence{result("shop-1", "page", is.own)}, []forestall.Observed{{Resource: "shop-1", Running: "yes", Ready: true, Progress: is.progress, At: now}}, nil)
 		s.Report("n2", now, []forestall.Evidence{remote, result("shop-2", "page", is.standby)}, []forestall.Observed{{Resource: "shop-2", Running: "yes", Ready: true, At: now}},

@@ -70,7 +70,7 @@ func (s *Store) measure(id forestall.ResourceID, r *resource, seen *scheduler.Ob
 	}
 	unresolved := c.requests.Lost() >= served.Noise
 	switch {
-	case c.requests.Current(now), unresolved && s.stalled(s.groupOf[id], now)[id] >= hungRequests:
+	case c.requests.Current(now), unresolved && s.stalled(s.groupOf[id], now)[id] >= hungRequests, unresolved && m.trial.deserted:
 		m.Add(max(lost, c.requests.Lost()), now)
 	case lost == 0 && unresolved && now.Sub(c.requests.At) < dropAfter: // a probe cannot vouch for the next request
 		m.Skip(now)
@@ -130,7 +130,8 @@ func (s *Store) observeService(g *group, id forestall.ResourceID, r *resource, s
 		return
 	}
 	loss := facts.Service{Since: m.Since, Lost: int(100 * m.Recent), Errors: c.lastError.After(m.Since) && !m.probedAt.After(m.Since)}
-	loss.Down = m.Recent >= mostLost && (now.Sub(m.LostAt) <= min(2*reportInterval, m.LostAt.Sub(m.Since)/10) || m.Outage > 2*m.Tolerance && now.Sub(m.LostAt) <= clientMemory)
+	continues := now.Sub(m.LostAt) <= min(2*reportInterval, m.LostAt.Sub(m.Since)/10) || now.Sub(m.trial.futileAt) <= reportTimeout
+	loss.Down = m.Recent >= mostLost && (continues || m.Outage > 2*m.Tolerance && now.Sub(m.LostAt) <= clientMemory)
 	loss.Down = loss.Down && (!seen.ClientsServed || !m.cutOff || r.holdsData)
 	// Requests that are only overdue may be long polls.
 	loss.Down = loss.Down && (!latest(c.endedAt, m.probedAt, m.blockedAt, r.allFailedAt).Before(m.Since) || seen.Transfers || m.Outage > dropAfter)

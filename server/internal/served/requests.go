@@ -21,6 +21,7 @@ type Requests struct {
 	Sheds bool
 
 	sent, done, lost float64
+	givenUp          float64 // a part of lost
 	peak             float64 // the highest value of done while nearly nothing was lost
 	usual            float64 // see Learn
 	doneAt           time.Time
@@ -37,6 +38,7 @@ func (q *Requests) Add(sent, done, lost int, at time.Time) {
 	}
 	age := max(0, at.Sub(q.At).Seconds())
 	left := math.Exp(-age / window.Seconds())
+	q.givenUp *= left
 	q.At, q.done, q.lost, q.peak = at, q.done*left+float64(done), q.lost*left+float64(lost), q.peak*math.Exp(-age/peakMemory.Seconds())
 	if q.sent, q.waiting = q.sent*left+float64(sent+q.waiting), 0; done > 0 {
 		q.doneAt = at
@@ -52,6 +54,13 @@ func (q *Requests) Add(sent, done, lost int, at time.Time) {
 	case q.peak > 0 && demand > q.peak/(1-Noise)+burst && q.Saturated():
 		q.surge = true
 	}
+}
+
+// GiveUp records that the clients of some lost requests have left. It reports whether that is common. Otherwise the
+// overdue requests may be long polls.
+func (q *Requests) GiveUp(count int) bool {
+	q.givenUp += float64(count)
+	return count > 0 && 3*q.givenUp >= max(q.lost, q.sent)
 }
 
 // Lost returns the lost share of the latest requests.

@@ -24,7 +24,7 @@ const (
 
 // ladder holds what the steps after a switchover could do for a group.
 type ladder struct {
-	movable     bool // the group has a standby
+	movable     bool // the group has a standby, or is switching over to one
 	replaceable bool // a standby runs or can start, and its promotion loses no more than the spec accepts
 	lossless    bool // that standby is a database's, and has every acknowledged write
 	stoppable   bool // replacing the instance needs no power-off while its agent reports
@@ -47,7 +47,7 @@ func ladderOf(s fsm.State, g *forestall.Group, spec *forestall.GroupSpec, source
 	}
 	for i := range members {
 		m := &members[i]
-		l.movable = l.movable || m.Role == forestall.RoleStandby
+		l.movable = l.movable || m.Role == forestall.RoleStandby || m.ID != source.ID && m.Claim != "" && m.Claim == source.Claim
 		if is := m.is(); facts.Eligibility(&m.Resource, g.Operation).OK && is.Observed && !is.Silent && !is.Failing() && !m.seen.Service.Down {
 			loss := facts.LossOf(facts.PromotionOf(spec, facts.RecordOf(s, *g), all, all[i], m.now)).Kind
 			l.replaceable, l.lossless = l.replaceable || loss <= facts.AcceptedLoss(&spec.Policy), l.lossless || can.HoldsData && loss == facts.LossNone

@@ -1,0 +1,58 @@
+package evidence
+
+import (
+	"testing"
+	"time"
+
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/traffic"
+)
+
+func TestPoolThatStaysOnTheStandbyCompletesTheComparison(t *testing.T) {
+	diverted, compared := false, false
+	play(t, nil, func(int) second {
+		if diverted {
+			return second{standbyServed: 4}
+		}
+		return second{failed: 4}
+	}, func(_ int, s *Store, _ forestall.Health) {
+		diverted = diverted || s.Diversion("shop").From != nil
+		compared = compared || !s.resources["shop-1"].service.dueSince.IsZero()
+	})
+	if !compared {
+		t.Error("no repair became due")
+	}
+}
+
+func TestFailedComparisonIsRemembered(t *testing.T) {
+	diverted := false
+	play(t, nil, func(int) second {
+		if diverted {
+			return second{standbyErrors: 4}
+		}
+		return second{errors: 4}
+	}, func(i int, s *Store, _ forestall.Health) {
+		m := &s.resources["shop-1"].service
+		if diverted = s.Diversion("shop").From != nil; i == 30 {
+			m.trial.ended = m.trial.ended.Add(-time.Minute)
+		}
+		if !m.dueSince.IsZero() {
+			t.Fatalf("a repair is due after %d s", i)
+		}
+	})
+}
+
+func TestFewAbandonedLongPollsAreNoOutage(t *testing.T) {
+	r := &resource{}
+	e := forestall.EndpointStatus{Served: 50}
+	for i := range 20 {
+		before, more := e, traffic.Counts{Total: 5}
+		if e.Stalled += 5; i%3 == 2 {
+			more.Failed, more.Unanswered, e.Stalled = 1, 1, e.Stalled-1
+		}
+		r.noteOutcomes("n1", &before, &e, &more, at(i))
+	}
+	if !r.clients.endedAt.IsZero() {
+		t.Error("the overdue requests count as failed")
+	}
+}
