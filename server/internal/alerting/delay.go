@@ -1,6 +1,7 @@
 package alerting
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
@@ -49,31 +50,31 @@ func sustained(current []forestall.Alert, since map[string]time.Time, now time.T
 	return out, still
 }
 
-// resolveAfter is how long the condition of an outage's alert must be absent for the alert to end. A relapse, as
-// after a move that did not help, belongs to the same incident.
-const resolveAfter = 10 * time.Second
+// The alert of an outage ends once its condition has been absent for as long as the alert had fired, within these
+// limits. A relapse, as on a flapping link or after a move that did not help, belongs to the same incident.
+const resolveAtLeast, resolveAtMost = 10 * time.Second, 30 * time.Second
 
-// outages holds the firing alerts that resolveAfter applies to, by key.
+// outages holds those alerts, by key.
 type outages map[string]outage
 
 type outage struct {
-	alert  forestall.Alert
-	heldAt time.Time
+	alert           forestall.Alert
+	firedAt, heldAt time.Time
 }
 
 // extend adds to firing the alerts whose conditions have only just ended. held has the keys of the current conditions.
 func (o outages) extend(firing []forestall.Alert, held map[string]time.Time, now time.Time) []forestall.Alert {
 	for _, a := range firing {
 		if a.Name == GroupDown || a.Name == writesWait {
-			o[a.Key()] = outage{a, now}
+			o[a.Key()] = outage{a, cmp.Or(o[a.Key()].firedAt, now), now}
 		}
 	}
 	for key, last := range o {
 		switch _, holds := held[key]; {
 		case last.heldAt.Equal(now):
 		case holds:
-			o[key], firing = outage{last.alert, now}, append(firing, last.alert)
-		case now.Sub(last.heldAt) < resolveAfter:
+			o[key], firing = outage{last.alert, last.firedAt, now}, append(firing, last.alert)
+		case now.Sub(last.heldAt) < min(max(last.heldAt.Sub(last.firedAt), resolveAtLeast), resolveAtMost):
 			firing = append(firing, last.alert)
 		default:
 			delete(o, key)
