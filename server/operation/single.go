@@ -148,6 +148,11 @@ func (r run) stopSource() Step {
 		return r.abort("%s did not stop: %s", r.src.ID, failure)
 	case !res.Empty:
 		return r.abort("could not confirm that all processes of %s have exited: %s", r.src.ID, res.Message)
+	case !res.Position.Known() && r.failsOverAfterKill():
+		if r.src.Health == forestall.HealthFailed {
+			return r.escalate()
+		}
+		return do(fsm.Transition{Resource: r.src.ID, Trigger: fsm.TriggerFail, Hard: true, Observers: []forestall.NodeID{r.src.Node}, Reason: "it did not stop cleanly"})
 	case !res.Position.Known():
 		if data, sure := r.holdsData(); data || !sure && r.waited() > proveWithin {
 			return r.abort("%s stopped without reporting its final replication position", r.src.ID)
@@ -159,6 +164,14 @@ func (r run) stopSource() Step {
 	quarantine.Proof = fsm.ProofSelfFence
 	return do(quarantine, r.nextEpoch(fsm.ProofSelfFence, res.Position),
 		r.advance("activate", "%s stopped at position %s; the new epoch is %d", r.src.ID, res.Position, r.g.NextEpoch()))
+}
+
+// failsOverAfterKill reports whether the repair of a database continues as a failover if its source had to be
+// killed. A rollback would start it again on the host that fails its clients.
+func (r run) failsOverAfterKill() bool {
+	p := &r.spec.Policy
+	return r.spec.Capabilities().HoldsData && r.s.LeavesImpaired(r.op) && r.loss(r.dst).Kind <= r.acceptedLoss() &&
+		cmp.Or(p.AutonomyFor[forestall.Failover], p.Autonomy) == forestall.Auto
 }
 
 // holdsData reports whether any member has reported a replication position. sure is true if

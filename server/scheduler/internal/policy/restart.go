@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/server/internal/facts"
 	"github.com/forestall/forestall/server/scheduler/internal/guards"
 	"github.com/forestall/forestall/server/scheduler/internal/situation"
 )
@@ -72,11 +73,12 @@ func restartable(k *situation.Group) bool {
 }
 
 // prefersRestart reports whether policy.on_failure asks for a restart before a failover. It does not if a
-// restart has already failed, or if the failover has more autonomy.
+// restart has already failed, if the failover has more autonomy, or if the host's link is the cause.
 func prefersRestart(k *situation.Group) bool {
 	f := k.Policy.OnFailure
 	moreAutonomous := situation.Rank(k.Autonomy(situation.Proposal{Kind: forestall.Failover})) > situation.Rank(k.Autonomy(situation.Proposal{Kind: forestall.Restart}))
-	return k.Source.Restarts < f.Restarts && (f.Action == "restart" && k.Attempt(forestall.Restart).Failures == 0 && !moreAutonomous || !hasSuccessor(k))
+	cutOff := k.Observed(k.Source) && k.Source.Seen.Service.Cause == facts.ByLink
+	return k.Source.Restarts < f.Restarts && (f.Action == "restart" && k.Attempt(forestall.Restart).Failures == 0 && !moreAutonomous && !cutOff || !hasSuccessor(k))
 }
 
 // HasBestCopy reports whether the source is a single writer, and every standby would lose more than is
