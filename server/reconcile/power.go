@@ -80,10 +80,15 @@ func (l *Loop) mayReturn(s fsm.State, op forestall.Operation, res forestall.Reso
 		return false
 	}
 	g, _ := s.Group(op.Group)
-	signs := []time.Time{l.cfg.Since, s.Power(res.Node).StartedAt, op.CreatedAt.Add(-g.Spec.WithDefaults().Policy.OnFailure.Grace.D())}
+	signs, silent := []time.Time{l.cfg.Since, s.Power(res.Node).StartedAt}, op.CreatedAt.Add(-g.Spec.Tolerance())
 	if contact.Connected.IsZero() {
 		signs = append(signs, contact.LastReport)
+		// On a flapping link, the failover of an external writer begins later than after its tolerance.
+		if since := l.cfg.Seen.ViewOf(s, op.Group, now).Seen[res.ID].SilentSince; !since.IsZero() && since.Before(silent) && g.Spec.External != nil {
+			silent = since
+		}
 	}
+	signs = append(signs, silent)
 	for _, r := range s.ResourcesOn(res.Node) {
 		if r.ID != res.ID && r.IsActive() {
 			signs = append(signs, l.cfg.Seen.ViewGroups([]forestall.GroupID{r.Group}, now).Seen[r.ID].FailingSince)

@@ -69,6 +69,9 @@ func assessGroup(s fsm.State, v situation.View, g *forestall.Group, op *forestal
 		// of their host is not, because a healthy resource keeps its lost host from being fenced.
 		a.inMaintenance = a.inMaintenance || stopping && !a.is().Silent || r.Phase == forestall.Quarantine && spec.IsWorker()
 		a.writerUnconfirmed = !writing
+		if r.Role == forestall.RoleWriter && spec.External != nil {
+			a.powerOffAfter = g.PowerOffAfter()
+		}
 		a.neededForFailover = !writing && r.Role == forestall.RoleStandby && mayBecomeWriter(s, &a)
 		all = append(all, a)
 	}
@@ -120,8 +123,9 @@ type assessment struct {
 	writerUnconfirmed bool      // its group has a single writer that is not confirmed to be running
 	now               time.Time
 
-	holdsData bool // its group is a replicated database
-	ladder         // set for an active instance that loses service
+	powerOffAfter time.Duration // set for an external writer, which nothing else fences
+	holdsData     bool          // its group is a replicated database
+	ladder                      // set for an active instance that loses service
 }
 
 // newAssessment returns the inputs for r. spec must have its defaults.
@@ -180,7 +184,12 @@ func (p *assessment) settling() time.Duration {
 }
 
 func (p *assessment) failureConfirmed() bool {
-	return facts.FailureConfirmed(&p.Resource, p.is(), p.seen, p.policy.OnFailure, p.now)
+	policy := p.policy.OnFailure
+	// Each failure cuts the sessions. On a flapping link, that is futile until the host may be powered off.
+	if p.is().Failing() && p.seen.Service.Cause == facts.ByLink && p.seen.FailingSince.Sub(p.seen.Service.Since) > policy.Grace.D() {
+		policy.Grace = max(policy.Grace, forestall.Duration(p.powerOffAfter))
+	}
+	return facts.FailureConfirmed(&p.Resource, p.is(), p.seen, policy, p.now)
 }
 
 // livenessNote describes any evidence that the resource is still alive, as a suffix for a
