@@ -44,6 +44,8 @@ func TestIncidentRegressions(t *testing.T) {
 func TestLastingIncidentRegressions(t *testing.T) {
 	for name, seed := range map[string]uint64{
 		"primary drops large packets but gets peer grants": 171,
+		"writer loses its lease on a flapping link":        453,
+		"shared errors during a diversion":                 1483,
 		"download beside a cold standby":                   531,
 	} {
 		t.Run(name, func(t *testing.T) { checkIncident(t, generateIncident(seed)) })
