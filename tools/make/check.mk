@@ -37,7 +37,7 @@ check-more: export SIM := 20s
 check-more: export SEED := 1
 check-more: ## Run what make check adds to make test
 	@$(call run,check-deps build)
-	@tools/beside.sh '$(call run-built,generate-check docs-check site lint lint-ui compat sim check-simulated)' '$(call run,check-race check-dev check-smoke check-hosts)'
+	@tools/beside.sh '$(call run-built,generate-check docs-check site lint lint-ui compat sim check-simulated compile-race)' '$(call run,check-dev check-smoke check-hosts check-race)'
 
 # The suites that need root fail without it in CI, and are left out elsewhere.
 ROOT_SUITES := $(if $(filter 0,$(shell id -u))$(filter-out false 0,$(CI)),jepsen-short test-field-short test-mysql-short test-existing-short test-programs-short test-partial-faults-short)
@@ -50,6 +50,9 @@ check-deps: deps deps-site ui/node_modules/.stamp test/smoke/testdata/grpc-js/no
 # The race detector recompiles all dependencies, so CI uses it only on small, highly concurrent
 # packages. Run `make race` after changing locking and before a release.
 WATCHED := ./agent/act ./agent/guardian ./agent/lease ./internal/testkit/memnet ./routing/... ./server/evidence ./server/lease
+.PHONY: compile-race
+compile-race: # fills the build cache while other suites wait
+	CGO_ENABLED=1 go list -race -export -test $(WATCHED) >/dev/null
 check-race:
 	CGO_ENABLED=1 go test -race -vet=off $(WATCHED)
 
