@@ -221,7 +221,7 @@ func (s *suite) runRounds(ctx context.Context, chosen []nemesis, lasts time.Dura
 		}
 		if err == nil && deck[0].losesCommits {
 			s.watchers.stop()
-			err = s.watch(ctx)
+			err = errors.Join(s.watch(ctx), sleep(ctx, leasesSettleWithin))
 		}
 		deck = deck[1:]
 		if err = errors.Join(err, s.timeline.add(ctx, s.world)); err != nil {
