@@ -29,7 +29,7 @@ func BackOff(k *situation.Group, p situation.Proposal) forestall.Guard {
 	if delay == 0 {
 		return situation.NewGuard(name, true, "no repeated failovers", "", "")
 	}
-	if k.CutOff(m) || m.Seen == nil || k.Can.HoldsData && k.Exited(m) {
+	if k.CutOff(m) || m.Seen == nil || k.Can.HoldsData && k.Condition(m).Down() {
 		return situation.NewGuard(name, true, "not applied to a lost or isolated host, or a crashed database", "", "")
 	}
 	return situation.NewGuard(name, k.In.Now.Sub(s.EndedAt) >= delay, fmt.Sprintf("consecutive failovers: %d, the last %s ago", s.Count, k.Age(s.EndedAt)), delay.String()+" since the last failover",

@@ -1,0 +1,34 @@
+package policy
+
+import (
+	"testing"
+	"time"
+
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/server/internal/facts"
+	"github.com/forestall/forestall/server/scheduler/internal/fixture"
+	"github.com/forestall/forestall/server/scheduler/internal/situation"
+)
+
+func TestWriterLeavesAnUnreliableLinkOnlyWithoutLoss(t *testing.T) {
+	for sync, want := range []forestall.OperationKind{forestall.Restart, forestall.Failover} {
+		in := fixture.SyncPair()
+		fixture.Killed(&in)
+		in.Spec.Postgres.Sync, in.Members[0].Seen.Service.Cause = sync, facts.ByLink
+		in.Spec.Policy.AutonomyFor = map[forestall.OperationKind]forestall.Autonomy{forestall.Failover: forestall.Auto}
+		if d := Decide(in); d.Operation != want {
+			t.Errorf("sync %d: %s", sync, d.Reason)
+		}
+	}
+}
+
+func TestDatabaseThatStaysReadOnlyFailsOverWithoutBackOff(t *testing.T) {
+	in := fixture.SyncPair()
+	m := &in.Members[0]
+	m.Health, m.HealthSince, m.Seen.ReadOnly, m.Restarts = forestall.HealthFailed, fixture.Noon, true, 9
+	m.Seen.PassingFrom = nil
+	in.Streaks = []situation.Streak{{Count: 5, Destination: m.ID, EndedAt: fixture.Noon.Add(-10 * time.Second)}}
+	if d := Decide(in); d.Operation != forestall.Failover || d.Vetoed() != nil {
+		t.Error(d.Reason)
+	}
+}
