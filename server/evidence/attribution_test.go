@@ -6,6 +6,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/internal/traffic"
+	"github.com/forestall/forestall/server/scheduler"
 )
 
 func TestPoolThatStaysOnTheStandbyCompletesTheComparison(t *testing.T) {
@@ -54,5 +55,13 @@ func TestFewAbandonedLongPollsAreNoOutage(t *testing.T) {
 	}
 	if !r.clients.endedAt.IsZero() {
 		t.Error("the overdue requests count as failed")
+	}
+}
+
+func TestConnectionsThatWaitForAClientsLockAreNoPrediction(t *testing.T) {
+	r, risks := &resource{}, []scheduler.Risk{{Series: "connections.used", Permille: 900}}
+	r.service.blockedAt = at(0)
+	if !r.onlySlow(risks, at(5)) || r.onlySlow(risks, at(60)) {
+		t.Error("the risk must count again only after the lock")
 	}
 }

@@ -132,7 +132,7 @@ func (s *Store) observeService(g *group, id forestall.ResourceID, r *resource, s
 	loss := facts.Service{Since: m.Since, Lost: int(100 * m.Recent), Errors: c.lastError.After(m.Since) && !m.probedAt.After(m.Since)}
 	continues := now.Sub(m.LostAt) <= min(2*reportInterval, m.LostAt.Sub(m.Since)/10) || now.Sub(m.trial.futileAt) <= reportTimeout
 	loss.Down = m.Recent >= mostLost && (continues || m.Outage > 2*m.Tolerance && now.Sub(m.LostAt) <= clientMemory)
-	loss.Down = loss.Down && (!seen.ClientsServed || !m.cutOff || r.holdsData)
+	loss.Down = loss.Down && (!seen.ClientsServed || !m.cutOff && !c.lostAt.Before(m.Since) || r.holdsData)
 	// Requests that are only overdue may be long polls.
 	loss.Down = loss.Down && (!latest(c.endedAt, m.probedAt, m.blockedAt, r.allFailedAt).Before(m.Since) || seen.Transfers || m.Outage > dropAfter)
 	loss.GivenUp = now.Sub(c.gaveUpAt) <= reportTimeout

@@ -46,6 +46,7 @@ func TestLastingIncidentRegressions(t *testing.T) {
 		"primary drops large packets but gets peer grants": 171,
 		"writer loses its lease on a flapping link":        453,
 		"shared errors during a diversion":                 1483,
+		"only the probes and the leader miss a VM":         897,
 		"download beside a cold standby":                   531,
 	} {
 		t.Run(name, func(t *testing.T) { checkIncident(t, generateIncident(seed)) })

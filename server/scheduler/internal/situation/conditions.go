@@ -182,7 +182,7 @@ func (k *Group) FutileFailovers(m *Member) Streak {
 // SharesHang reports whether m runs without responding, as another member does or did just before. It applies only to
 // listed members, because the frozen standby of a process may have hung independently.
 func (k *Group) SharesHang(m *Member) bool {
-	return k.Running(m) && m.Seen.Service.Cause == facts.ByShared && m.Seen.Failure.TimedOut() && k.Can.FixedMembers
+	return k.Running(m) && m.Seen.Service.Cause == facts.ByShared && (m.Seen.Failure.TimedOut() || m.Seen.Failure == forestall.ProbeBusy) && k.Can.FixedMembers
 }
 
 // DependencyWait returns how long an instance whose fault may be a dependency's is left running after so many repairs.
