@@ -25,7 +25,6 @@ type trial struct {
 	began, ended time.Time
 	done, lost   int // the totals of the other members when it began
 	passed       bool
-	deserted     bool      // its probes pass, but its clients stay with the others
 	futileAt     time.Time // the other members were last losing most of the diverted requests
 }
 
@@ -121,8 +120,8 @@ func (s *Store) compare(g *group, r *resource, now time.Time) bool {
 	if t.failed() && !t.futileAt.IsZero() {
 		m.sharedAt = cmp.Or(m.sharedAt, now)
 	}
-	t.deserted = t.passed && servedAt.Sub(t.ended) > TTL && latest(r.clients.respondedAt, m.probedAt).Before(t.began)
-	return t.deserted || t.passed && r.clients.lostAt.Sub(t.ended) > reportInterval*3/2
+	clientsStay := servedAt.Sub(t.ended) > TTL && latest(r.clients.respondedAt, m.probedAt).Before(t.began)
+	return t.passed && (clientsStay || r.clients.lostAt.Sub(t.ended) > reportInterval*3/2)
 }
 
 type period struct{ from, to time.Time }

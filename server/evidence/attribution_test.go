@@ -10,18 +10,20 @@ import (
 )
 
 func TestPoolThatStaysOnTheStandbyCompletesTheComparison(t *testing.T) {
-	diverted, compared := false, false
-	play(t, nil, func(int) second {
-		if diverted {
-			return second{standbyServed: 4}
+	for tolerance, want := range map[time.Duration]bool{3 * time.Second: true, 20 * time.Second: false} {
+		diverted, due := false, false
+		play(t, func(s *service) { s.spec.Policy.OnFailure.Grace = forestall.Duration(tolerance) }, func(int) second {
+			if diverted {
+				return second{standbyServed: 4}
+			}
+			return second{failed: 4}
+		}, func(_ int, s *Store, _ forestall.Health) {
+			diverted = diverted || s.Diversion("shop").From != nil
+			due = due || !s.resources["shop-1"].service.dueSince.IsZero()
+		})
+		if due != want {
+			t.Errorf("tolerance %s: a repair became due: %t", tolerance, due)
 		}
-		return second{failed: 4}
-	}, func(_ int, s *Store, _ forestall.Health) {
-		diverted = diverted || s.Diversion("shop").From != nil
-		compared = compared || !s.resources["shop-1"].service.dueSince.IsZero()
-	})
-	if !compared {
-		t.Error("no repair became due")
 	}
 }
 

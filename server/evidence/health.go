@@ -96,7 +96,8 @@ func (s *Store) observeBusy(g *group, id forestall.ResourceID, r *resource, seen
 // onlySlow reports whether the risks are only the symptoms of a current failure of all probes, or of a recent
 // overload, in which some probes pass. A VM's wait for the CPU is caused by its hypervisor.
 func (r *resource) onlySlow(risks []scheduler.Risk, now time.Time) bool {
-	const significant = 400                       // permille
+	const significant = 400 // permille
+
 	if now.Sub(r.service.blockedAt) < dropAfter { // sessions pile up behind a client's lock
 		return true
 	}

@@ -70,7 +70,7 @@ func (s *Store) measure(id forestall.ResourceID, r *resource, seen *scheduler.Ob
 	}
 	unresolved := c.requests.Lost() >= served.Noise
 	switch {
-	case c.requests.Current(now), unresolved && s.stalled(s.groupOf[id], now)[id] >= hungRequests, unresolved && m.trial.deserted:
+	case c.requests.Current(now), unresolved && s.stalled(s.groupOf[id], now)[id] >= hungRequests:
 		m.Add(max(lost, c.requests.Lost()), now)
 	case lost == 0 && unresolved && now.Sub(c.requests.At) < dropAfter: // a probe cannot vouch for the next request
 		m.Skip(now)
