@@ -18,10 +18,6 @@ import (
 	"github.com/forestall/forestall/test/history"
 )
 
-// leasesSettleWithin is how long one leader must last after a rollback until failovers take their usual time again.
-// Before that, they wait for the longest lease that the lost commits may have granted.
-const leasesSettleWithin = 80 * time.Second
-
 // controlPlaneFaults returns the faults of single links, and the rollback of the servers' disks.
 func controlPlaneFaults() []nemesis {
 	return []nemesis{

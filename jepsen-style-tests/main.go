@@ -221,7 +221,7 @@ func (s *suite) runRounds(ctx context.Context, chosen []nemesis, lasts time.Dura
 		}
 		if err == nil && deck[0].losesCommits {
 			s.watchers.stop()
-			err = errors.Join(s.watch(ctx), sleep(ctx, leasesSettleWithin))
+			err = s.watch(ctx)
 		}
 		deck = deck[1:]
 		if err = errors.Join(err, s.timeline.add(ctx, s.world)); err != nil {

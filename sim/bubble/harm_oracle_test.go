@@ -126,8 +126,6 @@ func (c comparison) mayPowerOff(host string) bool {
 	}
 	silent := f.kind == networkStall || f.host == host && slices.Contains([]faultKind{hostIsolation, outboundLoss, inboundLoss, cpuStall}, f.kind)
 	silent = silent || f.host == host && slices.Contains([]faultKind{largePackets, packetLoss, flappingLink, periodicStall, noHypervisor}, f.kind)
-	// Nothing else fences an external writer, so idleness requires this power-off.
-	silent = silent || f.host == host && f.kind == instanceHang && f.at.Active && c.in.groups[0].External != nil && c.in.groups[0].WriterPolicy != forestall.Multi
 	return silent && slices.ContainsFunc(c.in.groups, func(g groupPlan) bool {
 		return g.WriterPolicy != forestall.Multi && slices.Contains(c.auto.active[g.ID], host) && c.in.lasts > tolerated(tolerancesOf(g.GroupSpec).powerOffAfter)
 	})

@@ -77,10 +77,6 @@ func startIncident(t *testing.T, in incident, autonomy forestall.Autonomy) *inci
 	r.simulatedFleet = startFleet(t, in.layout)
 	r.started.Store(true)
 	r.world.Impair(r.impairment)
-	// No client's write is acknowledged by a host that drops large packets; see blocks.
-	r.world.SetReporting(func(host string) bool {
-		return r.reportsToLeader(host) && !r.crosses(largePackets, clientLocation, host)
-	})
 	for deadline := time.Now().Add(restoreBound); r.lacking() != ""; r.pass(time.Second) {
 		if time.Now().After(deadline) {
 			t.Fatalf("not started: %s", r.lacking())
