@@ -74,11 +74,11 @@ func restartable(k *situation.Group) bool {
 
 // prefersRestart reports whether policy.on_failure asks for a restart before a failover. It does not if a
 // restart has already failed, if the failover has more autonomy, or if the host's link is the cause and a
-// failover loses no write.
+// failover loses no write. Groups of earlier releases lack that last exception.
 func prefersRestart(k *situation.Group) bool {
 	f := k.Policy.OnFailure
 	moreAutonomous := situation.Rank(k.Autonomy(situation.Proposal{Kind: forestall.Failover})) > situation.Rank(k.Autonomy(situation.Proposal{Kind: forestall.Restart}))
-	cutOff := k.Observed(k.Source) && k.Source.Seen.Service.Cause == facts.ByLink && facts.LeastLoss(&k.Can) == facts.LossNone
+	cutOff := k.In.Status.RestartsCrashes && k.Observed(k.Source) && k.Source.Seen.Service.Cause == facts.ByLink && facts.LeastLoss(&k.Can) == facts.LossNone
 	return k.Source.Restarts < f.Restarts && (f.Action == "restart" && k.Attempt(forestall.Restart).Failures == 0 && !moreAutonomous && !cutOff || !hasSuccessor(k))
 }
 

@@ -16,6 +16,10 @@ func TestWriterLeavesAnUnreliableLinkOnlyWithoutLoss(t *testing.T) {
 		fixture.Killed(&in)
 		in.Spec.Postgres.Sync, in.Members[0].Seen.Service.Cause = sync, facts.ByLink
 		in.Spec.Policy.AutonomyFor = map[forestall.OperationKind]forestall.Autonomy{forestall.Failover: forestall.Auto}
+		if d := Decide(in); d.Operation != forestall.Restart {
+			t.Errorf("a group of an earlier release, sync %d: %s", sync, d.Reason)
+		}
+		in.Status.RestartsCrashes = true
 		if d := Decide(in); d.Operation != want {
 			t.Errorf("sync %d: %s", sync, d.Reason)
 		}
