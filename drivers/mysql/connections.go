@@ -73,6 +73,24 @@ func loginReserved(ctx context.Context, login mysqllogin.Login) (c *mysqllogin.C
 	return c, err
 }
 
+// retryReceiver restarts the receiver for a moment while a full source rejects it. Its own attempts, once a second,
+// can keep meeting a rejected client on the reserved connection.
+func (s *server) retryReceiver(ctx context.Context) error {
+	began := time.Now()
+	return poll(ctx, func() (bool, error) {
+		st, err := s.status(ctx)
+		switch {
+		case err != nil || !st.receiving() || st.source() != "" || time.Since(began) > remoteTimeout/2:
+			return true, err
+		case !st.applying() || !st.caughtUp(): // MariaDB could discard its relay log
+			return true, nil
+		case st.replica.Int("last_io_errno") == mysqllogin.TooManyConnections:
+			return false, cmp.Or(s.stopReceiver(ctx), s.exec(ctx, "START REPLICA IO_THREAD"))
+		}
+		return st.replica.Int("last_io_errno") != 0, nil // otherwise the attempt has not ended
+	})
+}
+
 // reservedConnections is how many connections one account must leave to the others.
 const reservedConnections = 16
 

@@ -150,6 +150,11 @@ func (s *server) keepUp(ctx context.Context, p *process) error {
 		return nil
 	}
 	st, src, err := s.compare(ctx, s.r.Link.Source)
+	if st.replica.Int("last_io_errno") == mysqllogin.TooManyConnections {
+		if err := s.retryReceiver(ctx); err != nil {
+			return err
+		}
+	}
 	if err == nil {
 		p.rejected.Store(nil)
 	} else if isAccountError(err) {

@@ -2,6 +2,7 @@ package mysql
 
 import (
 	"context"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -100,6 +101,10 @@ func TestAccountsAreRestoredAfterDumpReplacedThem(t *testing.T) {
 func (n *node) pool(size int) (_ *writers, stop func()) {
 	ctx, cancel := context.WithCancel(n.t.Context())
 	w, login := new(writers), mysqllogin.Login{Address: n.address, User: "pool", Password: "pool"}
+	login.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
+		defer time.Sleep(80 * time.Millisecond) // a distant client holds a connection for that long before it is rejected
+		return new(net.Dialer).DialContext(ctx, network, address)
+	}
 	for range size {
 		w.Go(func() {
 			for owned.Sleep(ctx, 50*time.Millisecond) == nil {
@@ -135,7 +140,7 @@ func TestStandbyConnectsDespitePoolLargerThanMaxConnections(t *testing.T) {
 		_, err := a.reload()
 		must(t, err)
 		b.crash()
-		w, stop := a.pool(35)
+		w, stop := a.pool(45)
 		time.Sleep(time.Second) // the pool takes every connection that it can get
 		b.join(a)
 		a.acknowledges(w, 100)
