@@ -76,7 +76,7 @@ func loginReserved(ctx context.Context, login mysqllogin.Login) (c *mysqllogin.C
 // retryReceiver restarts the receiver for a moment while a full source rejects it. Its own attempts, once a second,
 // can keep meeting a rejected client on the reserved connection.
 func (s *server) retryReceiver(ctx context.Context) error {
-	began := time.Now()
+	began, retried := time.Now(), false
 	return poll(ctx, func() (bool, error) {
 		st, err := s.status(ctx)
 		switch {
@@ -85,9 +85,10 @@ func (s *server) retryReceiver(ctx context.Context) error {
 		case !st.applying() || !st.caughtUp(): // MariaDB could discard its relay log
 			return true, nil
 		case st.replica.Int("last_io_errno") == mysqllogin.TooManyConnections:
+			retried = true
 			return false, cmp.Or(s.stopReceiver(ctx), s.exec(ctx, "START REPLICA IO_THREAD"))
 		}
-		return st.replica.Int("last_io_errno") != 0, nil // otherwise the attempt has not ended
+		return !retried || st.replica.Int("last_io_errno") != 0, nil // without an error, the attempt has not ended
 	})
 }
 

@@ -149,12 +149,10 @@ func (s *server) keepUp(ctx context.Context, p *process) error {
 	if s.r.Link.Source == "" {
 		return nil
 	}
-	st, src, err := s.compare(ctx, s.r.Link.Source)
-	if st.replica.Int("last_io_errno") == mysqllogin.TooManyConnections {
-		if err := s.retryReceiver(ctx); err != nil {
-			return err
-		}
+	if err := s.retryReceiver(ctx); err != nil { // first, because commits may be waiting
+		return err
 	}
+	st, src, err := s.compare(ctx, s.r.Link.Source)
 	if err == nil {
 		p.rejected.Store(nil)
 	} else if isAccountError(err) {
