@@ -150,3 +150,29 @@ func TestRestartKeepsTheTolerance(t *testing.T) {
 		t.Errorf("the link's outages are measured against %s until the next tick", r.tolerance())
 	}
 }
+
+func TestClientsThatPileUpDuringANetworkStallHaveTimeToClear(t *testing.T) {
+	for cleared, wantDue := range map[int]bool{16: false, 30: true} {
+		s, g := newStore(t), &group{members: []forestall.ResourceID{"shop-1"}, lostAt: map[forestall.ResourceID]period{}}
+		r := &resource{owner: "east-1", reach: reach{policy: forestall.OnFailure{Grace: forestall.Duration(10 * time.Second)}}}
+		s.resources["shop-1"], s.nodes["east-1"], r.holdsData = r, &node{reported: at(-3)}, true
+		due, both := false, []forestall.NodeID{"east-1", "west-1"}
+		for i := range 40 {
+			seen := &scheduler.Observation{FailingFrom: both[1:], Failure: forestall.ProbeNoConnection, SilentSince: at(0)}
+			if i >= 8 { // a probe that finds a free connection then waits for its commit
+				seen.FailingFrom, seen.Failure = both, []forestall.ProbeFailure{forestall.ProbeBusy, forestall.ProbeNoResponse}[i%2]
+				s.nodes["east-1"].reported = at(i)
+			}
+			if i >= cleared {
+				seen = &scheduler.Observation{PassingFrom: both, Commits: true}
+			}
+			s.observeService(g, "shop-1", r, seen, at(i))
+			if due = due || !seen.Service.DueSince.IsZero(); i == 15 && !seen.Service.Down {
+				t.Errorf("the outage is hidden: %+v", seen.Service)
+			}
+		}
+		if due != wantDue {
+			t.Errorf("all connections are used until %d s: a repair became due: %t", cleared, due)
+		}
+	}
+}

@@ -27,6 +27,7 @@ type measurement struct {
 	cutOff   bool // the probes have shown a total loss, and have not recovered
 	// When the probes last showed a loss, and one that the host's link explains.
 	probedAt, linkAt time.Time
+	fullAt           time.Time // a database last rejected a probe for lack of connections
 	blockedAt        time.Time // see blockedByClient
 	transferAt       time.Time // a transfer last blocked the other requests
 	trial            trial
@@ -80,6 +81,9 @@ func (s *Store) measure(id forestall.ResourceID, r *resource, seen *scheduler.Ob
 	}
 	if r.link.slowAt.After(m.linkAt) && m.linkAt.Sub(m.Since) <= reportTimeout { // other nodes' probes were only the first to fail
 		m.linkAt = time.Time{}
+	}
+	if r.holdsData && seen.Failure == forestall.ProbeBusy {
+		m.fullAt = now
 	}
 	if r.blockedByClient(seen, now) {
 		lost, m.blockedAt = 1, now
