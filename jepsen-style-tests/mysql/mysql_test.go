@@ -282,6 +282,12 @@ func longAndPrivilegedWrites(t *testing.T, g *group) {
 		long <- err
 	}()
 	g.awaitWrites(g.nodes[0])
+	g.until(failoverTime, "the write counts as long", func(context.Context) error {
+		if g.sql(g.nodes[0], "SELECT COUNT(*) AS n FROM information_schema.processlist WHERE info LIKE 'INSERT%SLEEP%' AND time >= 2").Int("n") == 0 {
+			return errors.New("it is younger than 2 s")
+		}
+		return nil
+	})
 	rejected, expected := g.operate("switchover"), g.nodes[1:]
 	if rejected != nil {
 		expected = g.nodes[:1]
