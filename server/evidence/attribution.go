@@ -45,7 +45,7 @@ func (s *Store) attribute(g *group, id forestall.ResourceID, r *resource, seen *
 	recent := func(t time.Time) bool { return now.Sub(t) < served.Calm(m.Tolerance) }
 	shared := s.othersLose(g, id, r, now)
 	switch {
-	case recent(m.linkAt) && m.fullAt.After(m.linkAt): // the link is back, and the clients that waited for it hold all connections
+	case recent(m.linkAt) && m.busyAt.After(m.linkAt): // the link is back, and the database is busy with the clients that waited for it
 		return facts.ByLoad, false
 	case recent(m.linkAt):
 		m.trial = trial{}

@@ -27,7 +27,7 @@ type measurement struct {
 	cutOff   bool // the probes have shown a total loss, and have not recovered
 	// When the probes last showed a loss, and one that the host's link explains.
 	probedAt, linkAt time.Time
-	fullAt           time.Time // a database last rejected a probe for lack of connections
+	busyAt           time.Time // a probe last found a database busy, as when it has no free connection
 	blockedAt        time.Time // see blockedByClient
 	transferAt       time.Time // a transfer last blocked the other requests
 	trial            trial
@@ -83,7 +83,7 @@ func (s *Store) measure(id forestall.ResourceID, r *resource, seen *scheduler.Ob
 		m.linkAt = time.Time{}
 	}
 	if r.holdsData && seen.Failure == forestall.ProbeBusy {
-		m.fullAt = now
+		m.busyAt = now
 	}
 	if r.blockedByClient(seen, now) {
 		lost, m.blockedAt = 1, now
