@@ -73,8 +73,8 @@ func loginReserved(ctx context.Context, login mysqllogin.Login) (c *mysqllogin.C
 	return c, err
 }
 
-// retryReceiver restarts the receiver for a moment while a full source rejects it. Its own attempts, once a second,
-// can keep meeting a rejected client on the reserved connection.
+// retryReceiver restarts the receiver repeatedly, for a moment, while the source has no free connection. The receiver
+// itself tries only once a second, and clients that are about to be rejected usually occupy the reserved connection.
 func (s *server) retryReceiver(ctx context.Context) error {
 	began, retried := time.Now(), false
 	return poll(ctx, func() (bool, error) {

@@ -102,7 +102,7 @@ func (n *node) pool(size int) (_ *writers, stop func()) {
 	ctx, cancel := context.WithCancel(n.t.Context())
 	w, login := new(writers), mysqllogin.Login{Address: n.address, User: "pool", Password: "pool"}
 	login.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
-		defer time.Sleep(80 * time.Millisecond) // a distant client holds a connection for that long before it is rejected
+		defer time.Sleep(80 * time.Millisecond) // simulated network latency, during which a client occupies the reserved connection
 		return new(net.Dialer).DialContext(ctx, network, address)
 	}
 	for range size {
