@@ -5,10 +5,12 @@ package packages
 import (
 	"context"
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -67,12 +69,16 @@ func newSiteWith(t *testing.T, o systemd.Options, names ...string) *site {
 	t.Cleanup(func() { s.outside("ip link delete lan") })
 	o.Share = append(o.Share, repo)
 	for _, name := range names {
+		o.Connect = func(pid int) {
+			s.outside(fmt.Sprintf(`ip link add v%[1]d type veth peer name eth0 netns %[1]d; ip link set v%[1]d master lan up
+				nsenter --net --uts --target %[1]d sh -ec 'hostname %s; ip link set eth0 address %s up; ip address add %s/24 dev eth0; ip link set lo up'`,
+				pid, name, hardwareAddress(name), addresses[name]))
+		}
 		h := systemd.Start(t, o)
 		s.hosts[name] = h
-		s.outside(fmt.Sprintf("ip link add v%[1]d type veth peer name eth0 netns %[1]d; ip link set v%[1]d master lan up", h.PID))
 		known := "127.0.0.1 localhost\n"
 		for other, address := range addresses {
-			if other == name && name == "s1" {
+			if other == name && slices.Contains(servers, name) {
 				address = "127.0.1.1" // as Debian's installer writes it
 			}
 			known += address + " " + other + "\n"
@@ -84,7 +90,6 @@ func newSiteWith(t *testing.T, o systemd.Options, names ...string) *site {
 			h.WriteFile("/var/lib/dpkg/info/"+dependency+".list", "/.\n/usr\n/etc\n", 0o644)
 		}
 		h.WriteFile("/var/lib/dpkg/status", installed, 0o644)
-		s.run(name, "hostname %s; ip address add %s/24 dev eth0; ip link set eth0 up; ip link set lo up", name, addresses[name])
 		t.Cleanup(func() {
 			if t.Failed() {
 				out, _ := h.Try("journalctl", "--lines=25", "--output=cat", "--unit=forestall-*")
@@ -96,6 +101,15 @@ func newSiteWith(t *testing.T, o systemd.Options, names ...string) *site {
 	}
 	return s
 }
+
+// hardwareAddress returns a host's MAC address. It survives a reboot, so that the other hosts' ARP entries stay valid.
+func hardwareAddress(host string) net.HardwareAddr {
+	return append(net.HardwareAddr{2, 0}, net.ParseIP(addresses[host]).To4()...)
+}
+
+func (s *site) reboot(host string)   { s.hosts[host].Reboot() }
+func (s *site) powerOff(host string) { s.hosts[host].PowerOff() }
+func (s *site) powerOn(host string)  { s.hosts[host].PowerOn() }
 
 func (s *site) check(err error) {
 	s.Helper()

@@ -40,14 +40,19 @@ type Options struct {
 	Copy []string
 	// Share lists directories that are mounted, writable, at the same path in the host.
 	Share []string
+	// Connect is called at each boot, before any unit starts, with the new Host.PID.
+	Connect func(pid int)
 }
 
 // Host is a running systemd.
 type Host struct {
-	// PID is systemd's process ID outside the host.
+	// PID is systemd's process ID outside the host. It changes at each boot.
 	PID int
 
 	tb       testing.TB
+	options  Options
+	root     string // where the disk is mounted, in the mount namespace of holder
+	holder   int
 	cgroup   string
 	powerOff func()
 }
@@ -62,7 +67,34 @@ func Start(tb testing.TB, o Options) *Host {
 			need.Missing(tb, "needs the packages systemd and dbus: %v", err)
 		}
 	}
-	h := &Host{tb: tb}
+	h := &Host{tb: tb, options: o, root: tb.TempDir(), powerOff: func() {}}
+	h.mountDisk()
+	tb.Cleanup(h.PowerOff)
+	h.PowerOn()
+	return h
+}
+
+// mountDisk mounts the host's root in a mount namespace that outlasts its boots.
+func (h *Host) mountDisk() {
+	holder := exec.Command("unshare", "--mount", "bash", "-ec", `mount -n -t tmpfs -o mode=755 tmpfs "$1"; echo; exec sleep infinity`, "disk", h.root)
+	holder.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	mounted, err := holder.StdoutPipe()
+	h.check(err)
+	h.check(holder.Start())
+	h.tb.Cleanup(func() {
+		_ = holder.Process.Kill() // it may have exited
+		_ = holder.Wait()         // reports the signal
+	})
+	if _, err := mounted.Read(make([]byte, 1)); err != nil {
+		h.tb.Fatalf("mount a tmpfs on %s: %v", h.root, err)
+	}
+	h.holder = holder.Process.Pid
+}
+
+// PowerOn boots a host that is off. It has kept its files, except those in /run and /tmp.
+func (h *Host) PowerOn() {
+	tb, o := h.tb, h.options
+	tb.Helper()
 	mount, err := exec.CommandContext(tb.Context(), "findmnt", "-n", "-f", "-t", "cgroup2", "-o", "TARGET").Output()
 	if err == nil {
 		h.cgroup, err = os.MkdirTemp(strings.TrimSpace(string(mount)), "forestall-systemd-")
@@ -75,14 +107,16 @@ func Start(tb testing.TB, o Options) *Host {
 	h.check(err)
 
 	// The cgroup namespace is created after the move, so that the new cgroup is its root.
-	boot := exec.Command("bash", "-c", `echo 0 >"$1/cgroup.procs" && exec unshare --cgroup --mount bash -c "$2"`, "boot", h.cgroup, initScript)
-	boot.Env = append(os.Environ(), "ROOT="+tb.TempDir(),
+	boot := exec.Command("bash", "-c", `echo 0 >"$1/cgroup.procs" && exec nsenter --mount --target "$2" unshare --cgroup --mount bash -c "$3"`, "boot", h.cgroup, strconv.Itoa(h.holder), initScript)
+	boot.Env = append(os.Environ(), "ROOT="+h.root,
 		"COPY="+strings.Join(o.Copy, "\n"), "SHARE="+strings.Join(o.Share, "\n"), "UNITS="+strings.Join(o.Units, "\n"))
 	boot.Stdout, boot.Stderr = log, log
 	boot.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID | syscall.CLONE_NEWUTS | syscall.CLONE_NEWIPC, Pdeathsig: syscall.SIGKILL}
 	if !o.SharedNetwork {
 		boot.SysProcAttr.Cloneflags |= syscall.CLONE_NEWNET
 	}
+	connected, err := boot.StdinPipe()
+	h.check(err)
 	h.check(errors.Join(boot.Start(), log.Close()))
 	h.PID = boot.Process.Pid
 	exited := make(chan error, 1)
@@ -96,7 +130,10 @@ func Start(tb testing.TB, o Options) *Host {
 			tb.Error(err)
 		}
 	})
-	tb.Cleanup(h.powerOff)
+	if o.Connect != nil {
+		o.Connect(h.PID)
+	}
+	_ = connected.Close() // already closed if the boot has failed
 
 	err = retry(func() error {
 		if len(exited) > 0 {
@@ -108,7 +145,6 @@ func Start(tb testing.TB, o Options) *Host {
 		output, readErr := os.ReadFile(log.Name())
 		tb.Fatalf("systemd did not start: %v\n%s", errors.Join(err, readErr), output)
 	}
-	return h
 }
 
 // booted returns nil once systemd responds on the host's own bus.
@@ -122,6 +158,14 @@ func (h *Host) booted() error {
 
 // PowerOff kills every process of the host and returns when they have exited.
 func (h *Host) PowerOff() { h.powerOff() }
+
+// Reboot stops the host's units in order, kills the remaining processes, and boots it again.
+func (h *Host) Reboot() {
+	h.tb.Helper()
+	h.Run("systemctl", "start", "--job-mode=replace-irreversibly", "shutdown.target")
+	h.PowerOff()
+	h.PowerOn()
+}
 
 // Path returns the path at which the test can open one of the host's files. The path
 // must not pass through an absolute symbolic link.
