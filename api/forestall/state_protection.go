@@ -26,6 +26,8 @@ type Protection struct {
 	CheckedAt time.Time `json:"checked_at,omitzero"`
 	// Warning is a finding of the takeover checks that does not prevent a failover.
 	Warning string `json:"warning,omitempty"`
+	// Pending is true if the group is unprotected only until work that needs no operator has finished.
+	Pending bool `json:"pending,omitempty"`
 	// Environment is the result for the loss of the active environment, including its servers.
 	Environment ProtectionLevel `json:"environment,omitzero"`
 }
