@@ -62,6 +62,8 @@ type Client struct {
 	Cost forestallpb.CostClient
 	// Monitoring has the calls for external alerts, scrape targets and installation checks.
 	Monitoring forestallpb.MonitoringClient
+	// Notifications has the calls for receivers and notices.
+	Notifications forestallpb.NotificationsClient
 	// Security has the calls for key rotation, approvals, the audit log and single sign-on.
 	Security forestallpb.SecurityClient
 	conn     *grpc.ClientConn
@@ -120,6 +122,7 @@ func Dial(cfg Config) (*Client, error) {
 		Diagnostics:        forestallpb.NewDiagnosticsClient(conn),
 		Cost:               forestallpb.NewCostClient(conn),
 		Monitoring:         forestallpb.NewMonitoringClient(conn),
+		Notifications:      forestallpb.NewNotificationsClient(conn),
 		Security:           forestallpb.NewSecurityClient(conn),
 		conn:               conn,
 		cas:                cas,

@@ -147,6 +147,7 @@ func New(cfg Config) (*Handler, error) {
 		forestallpb.RegisterFleetHandler(context.Background(), gateway, conn),
 		forestallpb.RegisterForecastsHandler(context.Background(), gateway, conn),
 		forestallpb.RegisterCostHandler(context.Background(), gateway, conn),
+		forestallpb.RegisterNotificationsHandler(context.Background(), gateway, conn),
 		forestallpb.RegisterEnvironmentMovesHandler(context.Background(), gateway, conn),
 	); err != nil {
 		return nil, fmt.Errorf("register REST routes: %w", errors.Join(err, conn.Close()))

@@ -194,6 +194,12 @@ var rules = map[string]rule{
 	forestallpb.Cost_CreateHost_FullMethodName:  {need: Operator, where: leader, write: true},
 	forestallpb.Cost_DestroyHost_FullMethodName: {need: Admin, where: leader, write: true},
 
+	forestallpb.Notifications_ListReceivers_FullMethodName:  {need: Viewer, where: leader},
+	forestallpb.Notifications_AddReceiver_FullMethodName:    {need: Admin, where: leader, write: true},
+	forestallpb.Notifications_TestReceiver_FullMethodName:   {need: Operator, where: leader, write: true},
+	forestallpb.Notifications_RemoveReceiver_FullMethodName: {need: Admin, where: leader, write: true},
+	forestallpb.Notifications_ListNotices_FullMethodName:    {need: Viewer, where: leaderIfKnown},
+
 	forestallpb.Federation_GetFederation_FullMethodName:         {need: Viewer},
 	forestallpb.Federation_CreateFederationToken_FullMethodName: {need: Admin, where: leader, write: true},
 	forestallpb.Federation_JoinFederation_FullMethodName:        {need: Admin, where: leader, write: true},

@@ -45,6 +45,7 @@ func needsApproval(c Caller, r rule, req proto.Message) bool {
 	switch req.(type) {
 	case *forestallpb.CancelOperationRequest, *forestallpb.PauseOperationRequest, *forestallpb.RevokeTokenRequest, *forestallpb.CancelEnvironmentMoveRequest, // these only stop something
 		*forestallpb.ApproveOperationRequest, *forestallpb.ReviewApprovalRequest, // these are approvals
+		*forestallpb.TestReceiverRequest,                                // changes no setting
 		*forestallpb.StageSnapshotRequest, *forestallpb.AddModelRequest: // uploads, which take effect by a later call
 		return false
 	}
@@ -150,7 +151,7 @@ func (s security) ListApprovals(ctx context.Context, _ *forestallpb.ListApproval
 		if a.Requester == c.Name || c.May(Approver) && checkScope(c, Approver, state, a.Method, req) == nil {
 			out.Approvals = append(out.Approvals, &forestallpb.ApprovalRequest{
 				Id: a.ID, Requester: a.Requester, Method: path.Base(a.Method), Target: a.Target, Approver: a.Approver,
-				Request: protojson.MarshalOptions{UseProtoNames: true}.Format(req), CreatedAt: convert.Time(a.Created), ExpiresAt: convert.Time(a.Expires),
+				Request: protojson.MarshalOptions{UseProtoNames: true}.Format(withoutReceiverSecrets(req)), CreatedAt: convert.Time(a.Created), ExpiresAt: convert.Time(a.Expires),
 			})
 		}
 	}

@@ -103,7 +103,7 @@ func (l limitedRole) covers(req proto.Message) bool {
 		*forestallpb.ReceiveAlertsRequest: // each group's spec names who may send its alerts
 		return true
 	case *forestallpb.ListOperationsRequest, *forestallpb.ListResourcesRequest, *forestallpb.ListDecisionsRequest,
-		*forestallpb.ListEventsRequest, *forestallpb.WatchRequest, *forestallpb.GetCostRequest, *forestallpb.ListForecastsRequest:
+		*forestallpb.ListEventsRequest, *forestallpb.WatchRequest, *forestallpb.GetCostRequest, *forestallpb.ListForecastsRequest, *forestallpb.ListNoticesRequest:
 		return textOf(r, "group") == "" || l.group(textOf(r, "group"))
 	case *forestallpb.GetGroupRequest, *forestallpb.GetGroupDocumentRequest, *forestallpb.DeleteGroupRequest, *forestallpb.AcceptGroupRequest:
 		return l.group(textOf(r, "id"))

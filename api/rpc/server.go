@@ -79,6 +79,9 @@ func New(cfg Config) (*grpc.Server, *health.Server) {
 	if b, ok := cfg.Backend.(CostBackend); ok {
 		forestallpb.RegisterCostServer(s, costService{backend: b})
 	}
+	if b, ok := cfg.Backend.(NotificationBackend); ok {
+		forestallpb.RegisterNotificationsServer(s, notificationService{backend: b})
+	}
 	if b, ok := cfg.Backend.(ForecastBackend); ok {
 		forestallpb.RegisterForecastsServer(s, forecastService{plane: plane, backend: b})
 	}
