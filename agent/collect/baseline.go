@@ -1,3 +1,5 @@
+//go:build linux
+
 package collect
 
 // slowBaseline is a slow-moving baseline: the mean of all values at first, then a moving

@@ -1,3 +1,5 @@
+//go:build linux
+
 package collect
 
 import (
@@ -8,20 +10,6 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
-)
-
-// Names of the series that report faults (RoleFault). Names that begin with "host." are faults
-// of the machine.
-const (
-	FaultDiskErrors     = "host.disk.io_errors"
-	FaultDiskStall      = "host.disk.stalled"
-	FaultFileSystem     = "host.filesystem.failed"
-	FaultOOMKills       = "host.memory.oom_kills"
-	FaultMemoryErrors   = "host.memory.uncorrected"
-	FaultNICErrors      = "host.nic.errors"
-	FaultNICTimeouts    = "host.nic.timeouts"
-	FaultKernelLockups  = "host.kernel.lockups"
-	FaultCgroupOOMKills = "memory.oom_kills"
 )
 
 // A disk with long waits is stalled only below both of these rates. Above them it is busy or throttled.

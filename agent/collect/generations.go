@@ -1,3 +1,5 @@
+//go:build linux
+
 package collect
 
 // Thresholds for the share of the heap that survives a garbage collection of the old

@@ -1,3 +1,5 @@
+//go:build linux
+
 package collect
 
 // compressedAddresses is the end of the address range in which HotSpot places a heap with

@@ -1,6 +1,7 @@
 // Package collect samples the host and the managed processes once a second: CPU,
 // memory, pressure, disk, open files, network, workload metrics and logs. It does not
-// evaluate the samples. A value that cannot be read is omitted.
+// evaluate the samples. A value that cannot be read is omitted. Only the types of samples
+// compile on other systems than Linux, where the CLI replays recordings.
 package collect
 
 import (
@@ -24,6 +25,20 @@ const (
 	RolePath     Role = "path"     // round-trip time to another node, in seconds
 	RoleEvent    Role = "event"    // kernel or hardware events since the last sample
 	RoleFault    Role = "fault"    // a known precursor of a failure occurred; absent otherwise
+)
+
+// Names of the series that report faults (RoleFault). Names that begin with "host." are faults
+// of the machine.
+const (
+	FaultDiskErrors     = "host.disk.io_errors"
+	FaultDiskStall      = "host.disk.stalled"
+	FaultFileSystem     = "host.filesystem.failed"
+	FaultOOMKills       = "host.memory.oom_kills"
+	FaultMemoryErrors   = "host.memory.uncorrected"
+	FaultNICErrors      = "host.nic.errors"
+	FaultNICTimeouts    = "host.nic.timeouts"
+	FaultKernelLockups  = "host.kernel.lockups"
+	FaultCgroupOOMKills = "memory.oom_kills"
 )
 
 // Sample is one value of one series.

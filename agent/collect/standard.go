@@ -1,3 +1,5 @@
+//go:build linux
+
 package collect
 
 // requestHistograms are the conventional names of the request duration, in order of

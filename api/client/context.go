@@ -39,10 +39,10 @@ const (
 )
 
 // ContextFile returns the path of forestall/config.yaml under $XDG_CONFIG_HOME or
-// ~/.config. It returns "" if there is no home directory.
+// ~/.config, which on Windows is below %USERPROFILE%. It returns "" if there is no home directory.
 func ContextFile(getenv func(string) string) string {
 	dir := getenv("XDG_CONFIG_HOME")
-	if home := getenv("HOME"); dir == "" && home != "" {
+	if home := cmp.Or(getenv("HOME"), getenv("USERPROFILE")); dir == "" && home != "" {
 		dir = filepath.Join(home, ".config")
 	}
 	if dir == "" {

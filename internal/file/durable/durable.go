@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime"
 )
 
 // suffix marks the temporary file. It is constant, so a crash leaves at most one such file,
@@ -63,6 +64,9 @@ func stage(name string, data []byte, perm os.FileMode) error {
 // syncDir syncs a directory's entries. Without it, a power failure may undo a rename
 // (fsync(2)).
 func syncDir(dir string) error {
+	if runtime.GOOS == "windows" { // it cannot flush a directory
+		return nil
+	}
 	d, err := os.Open(dir)
 	if err != nil {
 		return err

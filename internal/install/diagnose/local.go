@@ -1,10 +1,10 @@
+//go:build linux
+
 package diagnose
 
 import (
 	"cmp"
 	"context"
-	"crypto/x509"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -23,9 +23,6 @@ import (
 	"github.com/forestall/forestall/internal/net/tlsx"
 	"github.com/forestall/forestall/internal/spec/conf"
 )
-
-// ThisHost is the subject of results about the local host.
-const ThisHost = "this host"
 
 // daemon has the settings of a server or agent that the checks need.
 type daemon struct {
@@ -140,32 +137,6 @@ func (r *Report) identity(dir, renew string) {
 	r.CertificateFile(filepath.Join(dir, "ca.crt"), RenewCA)
 	for _, name := range []string{"node.key", "ca.key", "gossip.key"} {
 		r.KeyFile(filepath.Join(dir, name))
-	}
-}
-
-// CertificateFile checks the first certificate in a PEM file. The remedy applies to its expiry.
-func (r *Report) CertificateFile(path, remedy string) {
-	data, err := os.ReadFile(path)
-	if block, _ := pem.Decode(data); block != nil {
-		var c *x509.Certificate
-		if c, err = x509.ParseCertificate(block.Bytes); err == nil {
-			r.Certificate(path, c.NotBefore, c.NotAfter, remedy)
-			return
-		}
-	}
-	r.Problem(Failed, "certificates", path, cmp.Or(err, errors.New("the file contains no PEM certificate")).Error(), "check the path, and that it names a readable PEM certificate")
-}
-
-// KeyFile checks that a key, if it exists, is private.
-func (r *Report) KeyFile(path string) { r.mode(path, 0o027, "accessible to other users", "600") }
-
-func (r *Report) mode(path string, forbidden fs.FileMode, problem, fix string) {
-	switch info, err := os.Stat(path); {
-	case err != nil:
-	case info.Mode()&forbidden != 0:
-		r.Problem(Failed, "permissions", path, fmt.Sprintf("mode %04o is %s", info.Mode().Perm(), problem), "chmod "+fix+" "+path)
-	default:
-		r.Pass("permissions")
 	}
 }
 

@@ -1,3 +1,5 @@
+//go:build linux
+
 // Package demo implements `forestall demo`. On a temporary local cluster, it shows a predicted
 // move and a failover of one service, beside an unprotected twin. Package dev has the
 // configurable scenarios.

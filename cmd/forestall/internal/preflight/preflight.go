@@ -1,3 +1,5 @@
+//go:build linux
+
 // Package preflight implements forestall preflight, which checks a local database server with its
 // driver before adoption. It needs no cluster.
 package preflight
