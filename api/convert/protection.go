@@ -12,6 +12,7 @@ func Protection(p forestall.Protection) *forestallpb.Protection {
 	}
 	out := &forestallpb.Protection{
 		State: string(p.State), Guard: p.Guard, Reason: p.Reason, Remedy: p.Remedy, Exposure: p.Exposure, CheckedAt: Time(p.CheckedAt), Warning: p.Warning,
+		Pending: p.Pending,
 	}
 	if e := p.Environment; e != (forestall.ProtectionLevel{}) {
 		out.Environment = &forestallpb.ProtectionLevel{State: string(e.State), Guard: e.Guard, Reason: e.Reason, Remedy: e.Remedy, CheckedAt: Time(e.CheckedAt)}

@@ -22,6 +22,182 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type ProposeGroupRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Create        string                 `protobuf:"bytes,1,opt,name=create,proto3" json:"create,omitempty"`                                 // postgres, mysql or redis; set either this or protect
+	Protect       string                 `protobuf:"bytes,2,opt,name=protect,proto3" json:"protect,omitempty"`                               // the name of a running unit, or postgres, mysql or redis
+	Id            string                 `protobuf:"bytes,3,opt,name=id,proto3" json:"id,omitempty"`                                         // required with create; default: derived from protect
+	Nodes         []string               `protobuf:"bytes,4,rep,name=nodes,proto3" json:"nodes,omitempty"`                                   // the nodes to use, the primary's first; default: chosen automatically
+	Copies        int32                  `protobuf:"varint,5,opt,name=copies,proto3" json:"copies,omitempty"`                                // of a database, including the primary; default: 2, or 3 for MySQL if possible
+	Listen        string                 `protobuf:"bytes,6,opt,name=listen,proto3" json:"listen,omitempty"`                                 // listen.address; default: a free port on all addresses
+	WriterPolicy  string                 `protobuf:"bytes,7,opt,name=writer_policy,json=writerPolicy,proto3" json:"writer_policy,omitempty"` // of a unit: single or multi; default: multi if it runs on several nodes
+	Port          int32                  `protobuf:"varint,8,opt,name=port,proto3" json:"port,omitempty"`                                    // of the server or unit; default: a free port, or the one on which it listens
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ProposeGroupRequest) Reset() {
+	*x = ProposeGroupRequest{}
+	mi := &file_forestall_v1_discovery_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ProposeGroupRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ProposeGroupRequest) ProtoMessage() {}
+
+func (x *ProposeGroupRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_discovery_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ProposeGroupRequest.ProtoReflect.Descriptor instead.
+func (*ProposeGroupRequest) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_discovery_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *ProposeGroupRequest) GetCreate() string {
+	if x != nil {
+		return x.Create
+	}
+	return ""
+}
+
+func (x *ProposeGroupRequest) GetProtect() string {
+	if x != nil {
+		return x.Protect
+	}
+	return ""
+}
+
+func (x *ProposeGroupRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *ProposeGroupRequest) GetNodes() []string {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
+}
+
+func (x *ProposeGroupRequest) GetCopies() int32 {
+	if x != nil {
+		return x.Copies
+	}
+	return 0
+}
+
+func (x *ProposeGroupRequest) GetListen() string {
+	if x != nil {
+		return x.Listen
+	}
+	return ""
+}
+
+func (x *ProposeGroupRequest) GetWriterPolicy() string {
+	if x != nil {
+		return x.WriterPolicy
+	}
+	return ""
+}
+
+func (x *ProposeGroupRequest) GetPort() int32 {
+	if x != nil {
+		return x.Port
+	}
+	return 0
+}
+
+type ProposeGroupResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Spec          *GroupSpec             `protobuf:"bytes,1,opt,name=spec,proto3" json:"spec,omitempty"`
+	Document      string                 `protobuf:"bytes,2,opt,name=document,proto3" json:"document,omitempty"` // the spec as YAML
+	Notes         []string               `protobuf:"bytes,3,rep,name=notes,proto3" json:"notes,omitempty"`       // what was chosen, and what the operator must know
+	Exists        bool                   `protobuf:"varint,4,opt,name=exists,proto3" json:"exists,omitempty"`    // the group already exists, and spec is its stored spec
+	Unit          string                 `protobuf:"bytes,5,opt,name=unit,proto3" json:"unit,omitempty"`         // the systemd unit of a database server that is not adopted yet
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ProposeGroupResponse) Reset() {
+	*x = ProposeGroupResponse{}
+	mi := &file_forestall_v1_discovery_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ProposeGroupResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ProposeGroupResponse) ProtoMessage() {}
+
+func (x *ProposeGroupResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_discovery_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ProposeGroupResponse.ProtoReflect.Descriptor instead.
+func (*ProposeGroupResponse) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_discovery_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *ProposeGroupResponse) GetSpec() *GroupSpec {
+	if x != nil {
+		return x.Spec
+	}
+	return nil
+}
+
+func (x *ProposeGroupResponse) GetDocument() string {
+	if x != nil {
+		return x.Document
+	}
+	return ""
+}
+
+func (x *ProposeGroupResponse) GetNotes() []string {
+	if x != nil {
+		return x.Notes
+	}
+	return nil
+}
+
+func (x *ProposeGroupResponse) GetExists() bool {
+	if x != nil {
+		return x.Exists
+	}
+	return false
+}
+
+func (x *ProposeGroupResponse) GetUnit() string {
+	if x != nil {
+		return x.Unit
+	}
+	return ""
+}
+
 type DiscoverWorkloadsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Nodes         []string               `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"` // default: all
@@ -31,7 +207,7 @@ type DiscoverWorkloadsRequest struct {
 
 func (x *DiscoverWorkloadsRequest) Reset() {
 	*x = DiscoverWorkloadsRequest{}
-	mi := &file_forestall_v1_discovery_proto_msgTypes[0]
+	mi := &file_forestall_v1_discovery_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -43,7 +219,7 @@ func (x *DiscoverWorkloadsRequest) String() string {
 func (*DiscoverWorkloadsRequest) ProtoMessage() {}
 
 func (x *DiscoverWorkloadsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_discovery_proto_msgTypes[0]
+	mi := &file_forestall_v1_discovery_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -56,7 +232,7 @@ func (x *DiscoverWorkloadsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscoverWorkloadsRequest.ProtoReflect.Descriptor instead.
 func (*DiscoverWorkloadsRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_discovery_proto_rawDescGZIP(), []int{0}
+	return file_forestall_v1_discovery_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *DiscoverWorkloadsRequest) GetNodes() []string {
@@ -76,7 +252,7 @@ type DiscoverWorkloadsResponse struct {
 
 func (x *DiscoverWorkloadsResponse) Reset() {
 	*x = DiscoverWorkloadsResponse{}
-	mi := &file_forestall_v1_discovery_proto_msgTypes[1]
+	mi := &file_forestall_v1_discovery_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -88,7 +264,7 @@ func (x *DiscoverWorkloadsResponse) String() string {
 func (*DiscoverWorkloadsResponse) ProtoMessage() {}
 
 func (x *DiscoverWorkloadsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_discovery_proto_msgTypes[1]
+	mi := &file_forestall_v1_discovery_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -101,7 +277,7 @@ func (x *DiscoverWorkloadsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscoverWorkloadsResponse.ProtoReflect.Descriptor instead.
 func (*DiscoverWorkloadsResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_discovery_proto_rawDescGZIP(), []int{1}
+	return file_forestall_v1_discovery_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *DiscoverWorkloadsResponse) GetWorkloads() []*Workload {
@@ -130,7 +306,7 @@ type ListWorkloadsRequest struct {
 
 func (x *ListWorkloadsRequest) Reset() {
 	*x = ListWorkloadsRequest{}
-	mi := &file_forestall_v1_discovery_proto_msgTypes[2]
+	mi := &file_forestall_v1_discovery_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -142,7 +318,7 @@ func (x *ListWorkloadsRequest) String() string {
 func (*ListWorkloadsRequest) ProtoMessage() {}
 
 func (x *ListWorkloadsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_discovery_proto_msgTypes[2]
+	mi := &file_forestall_v1_discovery_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -155,7 +331,7 @@ func (x *ListWorkloadsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListWorkloadsRequest.ProtoReflect.Descriptor instead.
 func (*ListWorkloadsRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_discovery_proto_rawDescGZIP(), []int{2}
+	return file_forestall_v1_discovery_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ListWorkloadsRequest) GetNode() string {
@@ -198,7 +374,7 @@ type LibvirtDiscovery struct {
 
 func (x *LibvirtDiscovery) Reset() {
 	*x = LibvirtDiscovery{}
-	mi := &file_forestall_v1_discovery_proto_msgTypes[3]
+	mi := &file_forestall_v1_discovery_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -210,7 +386,7 @@ func (x *LibvirtDiscovery) String() string {
 func (*LibvirtDiscovery) ProtoMessage() {}
 
 func (x *LibvirtDiscovery) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_discovery_proto_msgTypes[3]
+	mi := &file_forestall_v1_discovery_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -223,7 +399,7 @@ func (x *LibvirtDiscovery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LibvirtDiscovery.ProtoReflect.Descriptor instead.
 func (*LibvirtDiscovery) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_discovery_proto_rawDescGZIP(), []int{3}
+	return file_forestall_v1_discovery_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *LibvirtDiscovery) GetUri() string {
@@ -256,7 +432,7 @@ type ListWorkloadsResponse struct {
 
 func (x *ListWorkloadsResponse) Reset() {
 	*x = ListWorkloadsResponse{}
-	mi := &file_forestall_v1_discovery_proto_msgTypes[4]
+	mi := &file_forestall_v1_discovery_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -268,7 +444,7 @@ func (x *ListWorkloadsResponse) String() string {
 func (*ListWorkloadsResponse) ProtoMessage() {}
 
 func (x *ListWorkloadsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_discovery_proto_msgTypes[4]
+	mi := &file_forestall_v1_discovery_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -281,7 +457,7 @@ func (x *ListWorkloadsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListWorkloadsResponse.ProtoReflect.Descriptor instead.
 func (*ListWorkloadsResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_discovery_proto_rawDescGZIP(), []int{4}
+	return file_forestall_v1_discovery_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ListWorkloadsResponse) GetWorkloads() []*Workload {
@@ -307,7 +483,7 @@ type Workload struct {
 
 func (x *Workload) Reset() {
 	*x = Workload{}
-	mi := &file_forestall_v1_discovery_proto_msgTypes[5]
+	mi := &file_forestall_v1_discovery_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -319,7 +495,7 @@ func (x *Workload) String() string {
 func (*Workload) ProtoMessage() {}
 
 func (x *Workload) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_discovery_proto_msgTypes[5]
+	mi := &file_forestall_v1_discovery_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -332,7 +508,7 @@ func (x *Workload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Workload.ProtoReflect.Descriptor instead.
 func (*Workload) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_discovery_proto_rawDescGZIP(), []int{5}
+	return file_forestall_v1_discovery_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Workload) GetType() string {
@@ -388,7 +564,22 @@ var File_forestall_v1_discovery_proto protoreflect.FileDescriptor
 
 const file_forestall_v1_discovery_proto_rawDesc = "" +
 	"\n" +
-	"\x1cforestall/v1/discovery.proto\x12\fforestall.v1\x1a\x18forestall/v1/types.proto\x1a\x1cgoogle/api/annotations.proto\"0\n" +
+	"\x1cforestall/v1/discovery.proto\x12\fforestall.v1\x1a\x18forestall/v1/types.proto\x1a\x1cgoogle/api/annotations.proto\"\xd6\x01\n" +
+	"\x13ProposeGroupRequest\x12\x16\n" +
+	"\x06create\x18\x01 \x01(\tR\x06create\x12\x18\n" +
+	"\aprotect\x18\x02 \x01(\tR\aprotect\x12\x0e\n" +
+	"\x02id\x18\x03 \x01(\tR\x02id\x12\x14\n" +
+	"\x05nodes\x18\x04 \x03(\tR\x05nodes\x12\x16\n" +
+	"\x06copies\x18\x05 \x01(\x05R\x06copies\x12\x16\n" +
+	"\x06listen\x18\x06 \x01(\tR\x06listen\x12#\n" +
+	"\rwriter_policy\x18\a \x01(\tR\fwriterPolicy\x12\x12\n" +
+	"\x04port\x18\b \x01(\x05R\x04port\"\xa1\x01\n" +
+	"\x14ProposeGroupResponse\x12+\n" +
+	"\x04spec\x18\x01 \x01(\v2\x17.forestall.v1.GroupSpecR\x04spec\x12\x1a\n" +
+	"\bdocument\x18\x02 \x01(\tR\bdocument\x12\x14\n" +
+	"\x05notes\x18\x03 \x03(\tR\x05notes\x12\x16\n" +
+	"\x06exists\x18\x04 \x01(\bR\x06exists\x12\x12\n" +
+	"\x04unit\x18\x05 \x01(\tR\x04unit\"0\n" +
 	"\x18DiscoverWorkloadsRequest\x12\x14\n" +
 	"\x05nodes\x18\x01 \x03(\tR\x05nodes\"m\n" +
 	"\x19DiscoverWorkloadsResponse\x124\n" +
@@ -412,10 +603,11 @@ const file_forestall_v1_discovery_proto_rawDesc = "" +
 	"\bdocument\x18\x04 \x01(\tR\bdocument\x12\x18\n" +
 	"\askipped\x18\x05 \x01(\tR\askipped\x12\x14\n" +
 	"\x05nodes\x18\x06 \x03(\tR\x05nodes\x12\x14\n" +
-	"\x05notes\x18\a \x03(\tR\x05notes2\x86\x02\n" +
+	"\x05notes\x18\a \x03(\tR\x05notes2\xf9\x02\n" +
 	"\tDiscovery\x12{\n" +
 	"\x11DiscoverWorkloads\x12&.forestall.v1.DiscoverWorkloadsRequest\x1a'.forestall.v1.DiscoverWorkloadsResponse\"\x15\x82\xd3\xe4\x93\x02\x0f\x12\r/v1/workloads\x12|\n" +
-	"\rListWorkloads\x12\".forestall.v1.ListWorkloadsRequest\x1a#.forestall.v1.ListWorkloadsResponse\"\"\x82\xd3\xe4\x93\x02\x1c\x12\x1a/v1/nodes/{node}/workloadsB0Z.github.com/forestall/forestall/api/forestallpbb\x06proto3"
+	"\rListWorkloads\x12\".forestall.v1.ListWorkloadsRequest\x1a#.forestall.v1.ListWorkloadsResponse\"\"\x82\xd3\xe4\x93\x02\x1c\x12\x1a/v1/nodes/{node}/workloads\x12q\n" +
+	"\fProposeGroup\x12!.forestall.v1.ProposeGroupRequest\x1a\".forestall.v1.ProposeGroupResponse\"\x1a\x82\xd3\xe4\x93\x02\x14\x12\x12/v1/group-proposalB0Z.github.com/forestall/forestall/api/forestallpbb\x06proto3"
 
 var (
 	file_forestall_v1_discovery_proto_rawDescOnce sync.Once
@@ -429,30 +621,35 @@ func file_forestall_v1_discovery_proto_rawDescGZIP() []byte {
 	return file_forestall_v1_discovery_proto_rawDescData
 }
 
-var file_forestall_v1_discovery_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_forestall_v1_discovery_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_forestall_v1_discovery_proto_goTypes = []any{
-	(*DiscoverWorkloadsRequest)(nil),  // 0: forestall.v1.DiscoverWorkloadsRequest
-	(*DiscoverWorkloadsResponse)(nil), // 1: forestall.v1.DiscoverWorkloadsResponse
-	(*ListWorkloadsRequest)(nil),      // 2: forestall.v1.ListWorkloadsRequest
-	(*LibvirtDiscovery)(nil),          // 3: forestall.v1.LibvirtDiscovery
-	(*ListWorkloadsResponse)(nil),     // 4: forestall.v1.ListWorkloadsResponse
-	(*Workload)(nil),                  // 5: forestall.v1.Workload
-	(*GroupSpec)(nil),                 // 6: forestall.v1.GroupSpec
+	(*ProposeGroupRequest)(nil),       // 0: forestall.v1.ProposeGroupRequest
+	(*ProposeGroupResponse)(nil),      // 1: forestall.v1.ProposeGroupResponse
+	(*DiscoverWorkloadsRequest)(nil),  // 2: forestall.v1.DiscoverWorkloadsRequest
+	(*DiscoverWorkloadsResponse)(nil), // 3: forestall.v1.DiscoverWorkloadsResponse
+	(*ListWorkloadsRequest)(nil),      // 4: forestall.v1.ListWorkloadsRequest
+	(*LibvirtDiscovery)(nil),          // 5: forestall.v1.LibvirtDiscovery
+	(*ListWorkloadsResponse)(nil),     // 6: forestall.v1.ListWorkloadsResponse
+	(*Workload)(nil),                  // 7: forestall.v1.Workload
+	(*GroupSpec)(nil),                 // 8: forestall.v1.GroupSpec
 }
 var file_forestall_v1_discovery_proto_depIdxs = []int32{
-	5, // 0: forestall.v1.DiscoverWorkloadsResponse.workloads:type_name -> forestall.v1.Workload
-	3, // 1: forestall.v1.ListWorkloadsRequest.libvirt:type_name -> forestall.v1.LibvirtDiscovery
-	5, // 2: forestall.v1.ListWorkloadsResponse.workloads:type_name -> forestall.v1.Workload
-	6, // 3: forestall.v1.Workload.spec:type_name -> forestall.v1.GroupSpec
-	0, // 4: forestall.v1.Discovery.DiscoverWorkloads:input_type -> forestall.v1.DiscoverWorkloadsRequest
-	2, // 5: forestall.v1.Discovery.ListWorkloads:input_type -> forestall.v1.ListWorkloadsRequest
-	1, // 6: forestall.v1.Discovery.DiscoverWorkloads:output_type -> forestall.v1.DiscoverWorkloadsResponse
-	4, // 7: forestall.v1.Discovery.ListWorkloads:output_type -> forestall.v1.ListWorkloadsResponse
-	6, // [6:8] is the sub-list for method output_type
-	4, // [4:6] is the sub-list for method input_type
-	4, // [4:4] is the sub-list for extension type_name
-	4, // [4:4] is the sub-list for extension extendee
-	0, // [0:4] is the sub-list for field type_name
+	8, // 0: forestall.v1.ProposeGroupResponse.spec:type_name -> forestall.v1.GroupSpec
+	7, // 1: forestall.v1.DiscoverWorkloadsResponse.workloads:type_name -> forestall.v1.Workload
+	5, // 2: forestall.v1.ListWorkloadsRequest.libvirt:type_name -> forestall.v1.LibvirtDiscovery
+	7, // 3: forestall.v1.ListWorkloadsResponse.workloads:type_name -> forestall.v1.Workload
+	8, // 4: forestall.v1.Workload.spec:type_name -> forestall.v1.GroupSpec
+	2, // 5: forestall.v1.Discovery.DiscoverWorkloads:input_type -> forestall.v1.DiscoverWorkloadsRequest
+	4, // 6: forestall.v1.Discovery.ListWorkloads:input_type -> forestall.v1.ListWorkloadsRequest
+	0, // 7: forestall.v1.Discovery.ProposeGroup:input_type -> forestall.v1.ProposeGroupRequest
+	3, // 8: forestall.v1.Discovery.DiscoverWorkloads:output_type -> forestall.v1.DiscoverWorkloadsResponse
+	6, // 9: forestall.v1.Discovery.ListWorkloads:output_type -> forestall.v1.ListWorkloadsResponse
+	1, // 10: forestall.v1.Discovery.ProposeGroup:output_type -> forestall.v1.ProposeGroupResponse
+	8, // [8:11] is the sub-list for method output_type
+	5, // [5:8] is the sub-list for method input_type
+	5, // [5:5] is the sub-list for extension type_name
+	5, // [5:5] is the sub-list for extension extendee
+	0, // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_discovery_proto_init() }
@@ -467,7 +664,7 @@ func file_forestall_v1_discovery_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forestall_v1_discovery_proto_rawDesc), len(file_forestall_v1_discovery_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   6,
+			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -21,6 +21,7 @@ const _ = grpc.SupportPackageIsVersion9
 const (
 	Discovery_DiscoverWorkloads_FullMethodName = "/forestall.v1.Discovery/DiscoverWorkloads"
 	Discovery_ListWorkloads_FullMethodName     = "/forestall.v1.Discovery/ListWorkloads"
+	Discovery_ProposeGroup_FullMethodName      = "/forestall.v1.Discovery/ProposeGroup"
 )
 
 // DiscoveryClient is the client API for Discovery service.
@@ -35,6 +36,9 @@ type DiscoveryClient interface {
 	// ListWorkloads asks a node's agent for its libvirt domains, and changes nothing. To adopt a
 	// workload, pass its spec to ApplyGroup.
 	ListWorkloads(ctx context.Context, in *ListWorkloadsRequest, opts ...grpc.CallOption) (*ListWorkloadsResponse, error)
+	// ProposeGroup returns a spec that creates a protected database, or that protects a running database
+	// or systemd unit. It asks the agents for their software and free ports, and changes nothing.
+	ProposeGroup(ctx context.Context, in *ProposeGroupRequest, opts ...grpc.CallOption) (*ProposeGroupResponse, error)
 }
 
 type discoveryClient struct {
@@ -65,6 +69,16 @@ func (c *discoveryClient) ListWorkloads(ctx context.Context, in *ListWorkloadsRe
 	return out, nil
 }
 
+func (c *discoveryClient) ProposeGroup(ctx context.Context, in *ProposeGroupRequest, opts ...grpc.CallOption) (*ProposeGroupResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ProposeGroupResponse)
+	err := c.cc.Invoke(ctx, Discovery_ProposeGroup_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // DiscoveryServer is the server API for Discovery service.
 // All implementations must embed UnimplementedDiscoveryServer
 // for forward compatibility.
@@ -77,6 +91,9 @@ type DiscoveryServer interface {
 	// ListWorkloads asks a node's agent for its libvirt domains, and changes nothing. To adopt a
 	// workload, pass its spec to ApplyGroup.
 	ListWorkloads(context.Context, *ListWorkloadsRequest) (*ListWorkloadsResponse, error)
+	// ProposeGroup returns a spec that creates a protected database, or that protects a running database
+	// or systemd unit. It asks the agents for their software and free ports, and changes nothing.
+	ProposeGroup(context.Context, *ProposeGroupRequest) (*ProposeGroupResponse, error)
 	mustEmbedUnimplementedDiscoveryServer()
 }
 
@@ -92,6 +109,9 @@ func (UnimplementedDiscoveryServer) DiscoverWorkloads(context.Context, *Discover
 }
 func (UnimplementedDiscoveryServer) ListWorkloads(context.Context, *ListWorkloadsRequest) (*ListWorkloadsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListWorkloads not implemented")
+}
+func (UnimplementedDiscoveryServer) ProposeGroup(context.Context, *ProposeGroupRequest) (*ProposeGroupResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ProposeGroup not implemented")
 }
 func (UnimplementedDiscoveryServer) mustEmbedUnimplementedDiscoveryServer() {}
 func (UnimplementedDiscoveryServer) testEmbeddedByValue()                   {}
@@ -150,6 +170,24 @@ func _Discovery_ListWorkloads_Handler(srv interface{}, ctx context.Context, dec 
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Discovery_ProposeGroup_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ProposeGroupRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(DiscoveryServer).ProposeGroup(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Discovery_ProposeGroup_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(DiscoveryServer).ProposeGroup(ctx, req.(*ProposeGroupRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Discovery_ServiceDesc is the grpc.ServiceDesc for Discovery service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -164,6 +202,10 @@ var Discovery_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ListWorkloads",
 			Handler:    _Discovery_ListWorkloads_Handler,
+		},
+		{
+			MethodName: "ProposeGroup",
+			Handler:    _Discovery_ProposeGroup_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -80,6 +80,102 @@ func (Disposition) EnumDescriptor() ([]byte, []int) {
 	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{0}
 }
 
+type CheckAgentRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Peers         []*Member              `protobuf:"bytes,1,rep,name=peers,proto3" json:"peers,omitempty"` // the agents to connect to, at most 8
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckAgentRequest) Reset() {
+	*x = CheckAgentRequest{}
+	mi := &file_forestall_v1_forestall_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckAgentRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckAgentRequest) ProtoMessage() {}
+
+func (x *CheckAgentRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_forestall_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckAgentRequest.ProtoReflect.Descriptor instead.
+func (*CheckAgentRequest) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *CheckAgentRequest) GetPeers() []*Member {
+	if x != nil {
+		return x.Peers
+	}
+	return nil
+}
+
+type CheckAgentResponse struct {
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Unreachable      map[string]string      `protobuf:"bytes,1,rep,name=unreachable,proto3" json:"unreachable,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // the error for each node that could not be reached
+	AbsentAllowLists []string               `protobuf:"bytes,2,rep,name=absent_allow_lists,json=absentAllowLists,proto3" json:"absent_allow_lists,omitempty"`                                       // such as programs; an absent list allows everything
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *CheckAgentResponse) Reset() {
+	*x = CheckAgentResponse{}
+	mi := &file_forestall_v1_forestall_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckAgentResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckAgentResponse) ProtoMessage() {}
+
+func (x *CheckAgentResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_forestall_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckAgentResponse.ProtoReflect.Descriptor instead.
+func (*CheckAgentResponse) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *CheckAgentResponse) GetUnreachable() map[string]string {
+	if x != nil {
+		return x.Unreachable
+	}
+	return nil
+}
+
+func (x *CheckAgentResponse) GetAbsentAllowLists() []string {
+	if x != nil {
+		return x.AbsentAllowLists
+	}
+	return nil
+}
+
 type FetchHistoryRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Group         string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
@@ -91,7 +187,7 @@ type FetchHistoryRequest struct {
 
 func (x *FetchHistoryRequest) Reset() {
 	*x = FetchHistoryRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[0]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -103,7 +199,7 @@ func (x *FetchHistoryRequest) String() string {
 func (*FetchHistoryRequest) ProtoMessage() {}
 
 func (x *FetchHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[0]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -116,7 +212,7 @@ func (x *FetchHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchHistoryRequest.ProtoReflect.Descriptor instead.
 func (*FetchHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{0}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *FetchHistoryRequest) GetGroup() string {
@@ -150,7 +246,7 @@ type FetchHistoryResponse struct {
 
 func (x *FetchHistoryResponse) Reset() {
 	*x = FetchHistoryResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[1]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -162,7 +258,7 @@ func (x *FetchHistoryResponse) String() string {
 func (*FetchHistoryResponse) ProtoMessage() {}
 
 func (x *FetchHistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[1]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -175,7 +271,7 @@ func (x *FetchHistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchHistoryResponse.ProtoReflect.Descriptor instead.
 func (*FetchHistoryResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{1}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *FetchHistoryResponse) GetHistory() []byte {
@@ -203,7 +299,7 @@ type GetGroupHistoryRequest struct {
 
 func (x *GetGroupHistoryRequest) Reset() {
 	*x = GetGroupHistoryRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[2]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -215,7 +311,7 @@ func (x *GetGroupHistoryRequest) String() string {
 func (*GetGroupHistoryRequest) ProtoMessage() {}
 
 func (x *GetGroupHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[2]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -228,7 +324,7 @@ func (x *GetGroupHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetGroupHistoryRequest.ProtoReflect.Descriptor instead.
 func (*GetGroupHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{2}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *GetGroupHistoryRequest) GetGroup() string {
@@ -262,7 +358,7 @@ type GetGroupHistoryResponse struct {
 
 func (x *GetGroupHistoryResponse) Reset() {
 	*x = GetGroupHistoryResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[3]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -274,7 +370,7 @@ func (x *GetGroupHistoryResponse) String() string {
 func (*GetGroupHistoryResponse) ProtoMessage() {}
 
 func (x *GetGroupHistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[3]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -287,7 +383,7 @@ func (x *GetGroupHistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetGroupHistoryResponse.ProtoReflect.Descriptor instead.
 func (*GetGroupHistoryResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{3}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *GetGroupHistoryResponse) GetRank() int64 {
@@ -312,7 +408,7 @@ type GetMetricsRequest struct {
 
 func (x *GetMetricsRequest) Reset() {
 	*x = GetMetricsRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[4]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -324,7 +420,7 @@ func (x *GetMetricsRequest) String() string {
 func (*GetMetricsRequest) ProtoMessage() {}
 
 func (x *GetMetricsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[4]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -337,7 +433,7 @@ func (x *GetMetricsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMetricsRequest.ProtoReflect.Descriptor instead.
 func (*GetMetricsRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{4}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{6}
 }
 
 type GetMetricsResponse struct {
@@ -349,7 +445,7 @@ type GetMetricsResponse struct {
 
 func (x *GetMetricsResponse) Reset() {
 	*x = GetMetricsResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[5]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -361,7 +457,7 @@ func (x *GetMetricsResponse) String() string {
 func (*GetMetricsResponse) ProtoMessage() {}
 
 func (x *GetMetricsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[5]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -374,7 +470,7 @@ func (x *GetMetricsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMetricsResponse.ProtoReflect.Descriptor instead.
 func (*GetMetricsResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{5}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *GetMetricsResponse) GetText() []byte {
@@ -393,7 +489,7 @@ type GetReplicationRequest struct {
 
 func (x *GetReplicationRequest) Reset() {
 	*x = GetReplicationRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[6]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -405,7 +501,7 @@ func (x *GetReplicationRequest) String() string {
 func (*GetReplicationRequest) ProtoMessage() {}
 
 func (x *GetReplicationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[6]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -418,7 +514,7 @@ func (x *GetReplicationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetReplicationRequest.ProtoReflect.Descriptor instead.
 func (*GetReplicationRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{6}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *GetReplicationRequest) GetResource() string {
@@ -438,7 +534,7 @@ type GetReplicationResponse struct {
 
 func (x *GetReplicationResponse) Reset() {
 	*x = GetReplicationResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[7]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -450,7 +546,7 @@ func (x *GetReplicationResponse) String() string {
 func (*GetReplicationResponse) ProtoMessage() {}
 
 func (x *GetReplicationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[7]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -463,7 +559,7 @@ func (x *GetReplicationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetReplicationResponse.ProtoReflect.Descriptor instead.
 func (*GetReplicationResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{7}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *GetReplicationResponse) GetObserved() *Observed {
@@ -489,7 +585,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[8]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -501,7 +597,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[8]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -514,7 +610,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{8}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *GetStatusRequest) GetConsistency() string {
@@ -562,7 +658,7 @@ type GetStatusResponse struct {
 
 func (x *GetStatusResponse) Reset() {
 	*x = GetStatusResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[9]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -574,7 +670,7 @@ func (x *GetStatusResponse) String() string {
 func (*GetStatusResponse) ProtoMessage() {}
 
 func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[9]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -587,7 +683,7 @@ func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{9}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *GetStatusResponse) GetCluster() string {
@@ -777,7 +873,7 @@ type GroupsInState struct {
 
 func (x *GroupsInState) Reset() {
 	*x = GroupsInState{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[10]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -789,7 +885,7 @@ func (x *GroupsInState) String() string {
 func (*GroupsInState) ProtoMessage() {}
 
 func (x *GroupsInState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[10]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -802,7 +898,7 @@ func (x *GroupsInState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupsInState.ProtoReflect.Descriptor instead.
 func (*GroupsInState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{10}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *GroupsInState) GetState() string {
@@ -835,7 +931,7 @@ type ListEnvironmentsRequest struct {
 
 func (x *ListEnvironmentsRequest) Reset() {
 	*x = ListEnvironmentsRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[11]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -847,7 +943,7 @@ func (x *ListEnvironmentsRequest) String() string {
 func (*ListEnvironmentsRequest) ProtoMessage() {}
 
 func (x *ListEnvironmentsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[11]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -860,7 +956,7 @@ func (x *ListEnvironmentsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEnvironmentsRequest.ProtoReflect.Descriptor instead.
 func (*ListEnvironmentsRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{11}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ListEnvironmentsRequest) GetConsistency() string {
@@ -880,7 +976,7 @@ type ListEnvironmentsResponse struct {
 
 func (x *ListEnvironmentsResponse) Reset() {
 	*x = ListEnvironmentsResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[12]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -892,7 +988,7 @@ func (x *ListEnvironmentsResponse) String() string {
 func (*ListEnvironmentsResponse) ProtoMessage() {}
 
 func (x *ListEnvironmentsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[12]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -905,7 +1001,7 @@ func (x *ListEnvironmentsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEnvironmentsResponse.ProtoReflect.Descriptor instead.
 func (*ListEnvironmentsResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{12}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ListEnvironmentsResponse) GetEnvironments() []*Environment {
@@ -934,7 +1030,7 @@ type ApplyEnvironmentRequest struct {
 
 func (x *ApplyEnvironmentRequest) Reset() {
 	*x = ApplyEnvironmentRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[13]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -946,7 +1042,7 @@ func (x *ApplyEnvironmentRequest) String() string {
 func (*ApplyEnvironmentRequest) ProtoMessage() {}
 
 func (x *ApplyEnvironmentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[13]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -959,7 +1055,7 @@ func (x *ApplyEnvironmentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyEnvironmentRequest.ProtoReflect.Descriptor instead.
 func (*ApplyEnvironmentRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{13}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ApplyEnvironmentRequest) GetEnvironment() *Environment {
@@ -993,13 +1089,14 @@ func (x *ApplyEnvironmentRequest) GetRequestId() string {
 type ApplyEnvironmentResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Environment   *Environment           `protobuf:"bytes,1,opt,name=environment,proto3" json:"environment,omitempty"`
+	Changed       *bool                  `protobuf:"varint,840,opt,name=changed,proto3,oneof" json:"changed,omitempty"` // false if the environment already had these settings, so nothing was stored
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ApplyEnvironmentResponse) Reset() {
 	*x = ApplyEnvironmentResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[14]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1011,7 +1108,7 @@ func (x *ApplyEnvironmentResponse) String() string {
 func (*ApplyEnvironmentResponse) ProtoMessage() {}
 
 func (x *ApplyEnvironmentResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[14]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1024,7 +1121,7 @@ func (x *ApplyEnvironmentResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyEnvironmentResponse.ProtoReflect.Descriptor instead.
 func (*ApplyEnvironmentResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{14}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ApplyEnvironmentResponse) GetEnvironment() *Environment {
@@ -1032,6 +1129,13 @@ func (x *ApplyEnvironmentResponse) GetEnvironment() *Environment {
 		return x.Environment
 	}
 	return nil
+}
+
+func (x *ApplyEnvironmentResponse) GetChanged() bool {
+	if x != nil && x.Changed != nil {
+		return *x.Changed
+	}
+	return false
 }
 
 type DeleteEnvironmentRequest struct {
@@ -1044,7 +1148,7 @@ type DeleteEnvironmentRequest struct {
 
 func (x *DeleteEnvironmentRequest) Reset() {
 	*x = DeleteEnvironmentRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[15]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1056,7 +1160,7 @@ func (x *DeleteEnvironmentRequest) String() string {
 func (*DeleteEnvironmentRequest) ProtoMessage() {}
 
 func (x *DeleteEnvironmentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[15]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1069,7 +1173,7 @@ func (x *DeleteEnvironmentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteEnvironmentRequest.ProtoReflect.Descriptor instead.
 func (*DeleteEnvironmentRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{15}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *DeleteEnvironmentRequest) GetId() string {
@@ -1094,7 +1198,7 @@ type DeleteEnvironmentResponse struct {
 
 func (x *DeleteEnvironmentResponse) Reset() {
 	*x = DeleteEnvironmentResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[16]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1106,7 +1210,7 @@ func (x *DeleteEnvironmentResponse) String() string {
 func (*DeleteEnvironmentResponse) ProtoMessage() {}
 
 func (x *DeleteEnvironmentResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[16]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1119,7 +1223,7 @@ func (x *DeleteEnvironmentResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteEnvironmentResponse.ProtoReflect.Descriptor instead.
 func (*DeleteEnvironmentResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{16}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{18}
 }
 
 type ListGroupsRequest struct {
@@ -1133,7 +1237,7 @@ type ListGroupsRequest struct {
 
 func (x *ListGroupsRequest) Reset() {
 	*x = ListGroupsRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[17]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1145,7 +1249,7 @@ func (x *ListGroupsRequest) String() string {
 func (*ListGroupsRequest) ProtoMessage() {}
 
 func (x *ListGroupsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[17]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1158,7 +1262,7 @@ func (x *ListGroupsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListGroupsRequest.ProtoReflect.Descriptor instead.
 func (*ListGroupsRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{17}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ListGroupsRequest) GetConsistency() string {
@@ -1193,7 +1297,7 @@ type ListGroupsResponse struct {
 
 func (x *ListGroupsResponse) Reset() {
 	*x = ListGroupsResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[18]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1205,7 +1309,7 @@ func (x *ListGroupsResponse) String() string {
 func (*ListGroupsResponse) ProtoMessage() {}
 
 func (x *ListGroupsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[18]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1218,7 +1322,7 @@ func (x *ListGroupsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListGroupsResponse.ProtoReflect.Descriptor instead.
 func (*ListGroupsResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{18}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ListGroupsResponse) GetGroups() []*Group {
@@ -1252,7 +1356,7 @@ type GetGroupRequest struct {
 
 func (x *GetGroupRequest) Reset() {
 	*x = GetGroupRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[19]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1264,7 +1368,7 @@ func (x *GetGroupRequest) String() string {
 func (*GetGroupRequest) ProtoMessage() {}
 
 func (x *GetGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[19]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1277,7 +1381,7 @@ func (x *GetGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetGroupRequest.ProtoReflect.Descriptor instead.
 func (*GetGroupRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{19}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *GetGroupRequest) GetId() string {
@@ -1307,7 +1411,7 @@ type GetGroupResponse struct {
 
 func (x *GetGroupResponse) Reset() {
 	*x = GetGroupResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[20]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1319,7 +1423,7 @@ func (x *GetGroupResponse) String() string {
 func (*GetGroupResponse) ProtoMessage() {}
 
 func (x *GetGroupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[20]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1332,7 +1436,7 @@ func (x *GetGroupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetGroupResponse.ProtoReflect.Descriptor instead.
 func (*GetGroupResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{20}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *GetGroupResponse) GetGroup() *Group {
@@ -1383,7 +1487,7 @@ type ApplyGroupRequest struct {
 
 func (x *ApplyGroupRequest) Reset() {
 	*x = ApplyGroupRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[21]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1395,7 +1499,7 @@ func (x *ApplyGroupRequest) String() string {
 func (*ApplyGroupRequest) ProtoMessage() {}
 
 func (x *ApplyGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[21]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1408,7 +1512,7 @@ func (x *ApplyGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyGroupRequest.ProtoReflect.Descriptor instead.
 func (*ApplyGroupRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{21}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ApplyGroupRequest) GetSpec() *GroupSpec {
@@ -1456,14 +1560,17 @@ type ApplyGroupResponse struct {
 	// The fields that differ from the stored spec. Empty for a new group.
 	Changes []*SpecChange `protobuf:"bytes,90,rep,name=changes,proto3" json:"changes,omitempty"`
 	// Settings that were accepted, but are probably mistakes or do not have their full effect.
-	Warnings      []string `protobuf:"bytes,420,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	Warnings []string `protobuf:"bytes,420,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// False if the group already had this spec, so nothing was stored. Applying the same spec after
+	// a failed automatic operation is a change, because it ends the retry delay.
+	Changed       *bool `protobuf:"varint,840,opt,name=changed,proto3,oneof" json:"changed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ApplyGroupResponse) Reset() {
 	*x = ApplyGroupResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[22]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1475,7 +1582,7 @@ func (x *ApplyGroupResponse) String() string {
 func (*ApplyGroupResponse) ProtoMessage() {}
 
 func (x *ApplyGroupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[22]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1488,7 +1595,7 @@ func (x *ApplyGroupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyGroupResponse.ProtoReflect.Descriptor instead.
 func (*ApplyGroupResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{22}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ApplyGroupResponse) GetGroup() *Group {
@@ -1526,6 +1633,13 @@ func (x *ApplyGroupResponse) GetWarnings() []string {
 	return nil
 }
 
+func (x *ApplyGroupResponse) GetChanged() bool {
+	if x != nil && x.Changed != nil {
+		return *x.Changed
+	}
+	return false
+}
+
 type DeleteGroupRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -1539,7 +1653,7 @@ type DeleteGroupRequest struct {
 
 func (x *DeleteGroupRequest) Reset() {
 	*x = DeleteGroupRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[23]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1551,7 +1665,7 @@ func (x *DeleteGroupRequest) String() string {
 func (*DeleteGroupRequest) ProtoMessage() {}
 
 func (x *DeleteGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[23]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1564,7 +1678,7 @@ func (x *DeleteGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteGroupRequest.ProtoReflect.Descriptor instead.
 func (*DeleteGroupRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{23}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *DeleteGroupRequest) GetId() string {
@@ -1615,7 +1729,7 @@ type DeleteGroupResponse struct {
 
 func (x *DeleteGroupResponse) Reset() {
 	*x = DeleteGroupResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[24]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1627,7 +1741,7 @@ func (x *DeleteGroupResponse) String() string {
 func (*DeleteGroupResponse) ProtoMessage() {}
 
 func (x *DeleteGroupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[24]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1640,7 +1754,7 @@ func (x *DeleteGroupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteGroupResponse.ProtoReflect.Descriptor instead.
 func (*DeleteGroupResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{24}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *DeleteGroupResponse) GetResources() []*Resource {
@@ -1688,7 +1802,7 @@ type StartOperationRequest struct {
 
 func (x *StartOperationRequest) Reset() {
 	*x = StartOperationRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[25]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1700,7 +1814,7 @@ func (x *StartOperationRequest) String() string {
 func (*StartOperationRequest) ProtoMessage() {}
 
 func (x *StartOperationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[25]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1713,7 +1827,7 @@ func (x *StartOperationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartOperationRequest.ProtoReflect.Descriptor instead.
 func (*StartOperationRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{25}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *StartOperationRequest) GetGroup() string {
@@ -1848,7 +1962,7 @@ type StartOperationResponse struct {
 
 func (x *StartOperationResponse) Reset() {
 	*x = StartOperationResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[26]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1860,7 +1974,7 @@ func (x *StartOperationResponse) String() string {
 func (*StartOperationResponse) ProtoMessage() {}
 
 func (x *StartOperationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[26]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1873,7 +1987,7 @@ func (x *StartOperationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartOperationResponse.ProtoReflect.Descriptor instead.
 func (*StartOperationResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{26}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *StartOperationResponse) GetOperation() *Operation {
@@ -1910,7 +2024,7 @@ type ListOperationsRequest struct {
 
 func (x *ListOperationsRequest) Reset() {
 	*x = ListOperationsRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[27]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1922,7 +2036,7 @@ func (x *ListOperationsRequest) String() string {
 func (*ListOperationsRequest) ProtoMessage() {}
 
 func (x *ListOperationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[27]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1935,7 +2049,7 @@ func (x *ListOperationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOperationsRequest.ProtoReflect.Descriptor instead.
 func (*ListOperationsRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{27}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ListOperationsRequest) GetGroup() string {
@@ -1984,7 +2098,7 @@ type ListOperationsResponse struct {
 
 func (x *ListOperationsResponse) Reset() {
 	*x = ListOperationsResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[28]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1996,7 +2110,7 @@ func (x *ListOperationsResponse) String() string {
 func (*ListOperationsResponse) ProtoMessage() {}
 
 func (x *ListOperationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[28]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2009,7 +2123,7 @@ func (x *ListOperationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOperationsResponse.ProtoReflect.Descriptor instead.
 func (*ListOperationsResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{28}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ListOperationsResponse) GetOperations() []*Operation {
@@ -2043,7 +2157,7 @@ type GetOperationRequest struct {
 
 func (x *GetOperationRequest) Reset() {
 	*x = GetOperationRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[29]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2055,7 +2169,7 @@ func (x *GetOperationRequest) String() string {
 func (*GetOperationRequest) ProtoMessage() {}
 
 func (x *GetOperationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[29]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2068,7 +2182,7 @@ func (x *GetOperationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetOperationRequest.ProtoReflect.Descriptor instead.
 func (*GetOperationRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{29}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *GetOperationRequest) GetId() string {
@@ -2096,7 +2210,7 @@ type GetOperationResponse struct {
 
 func (x *GetOperationResponse) Reset() {
 	*x = GetOperationResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[30]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2108,7 +2222,7 @@ func (x *GetOperationResponse) String() string {
 func (*GetOperationResponse) ProtoMessage() {}
 
 func (x *GetOperationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[30]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2121,7 +2235,7 @@ func (x *GetOperationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetOperationResponse.ProtoReflect.Descriptor instead.
 func (*GetOperationResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{30}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *GetOperationResponse) GetOperation() *Operation {
@@ -2157,7 +2271,7 @@ type ApproveOperationRequest struct {
 
 func (x *ApproveOperationRequest) Reset() {
 	*x = ApproveOperationRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[31]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2169,7 +2283,7 @@ func (x *ApproveOperationRequest) String() string {
 func (*ApproveOperationRequest) ProtoMessage() {}
 
 func (x *ApproveOperationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[31]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2182,7 +2296,7 @@ func (x *ApproveOperationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApproveOperationRequest.ProtoReflect.Descriptor instead.
 func (*ApproveOperationRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{31}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ApproveOperationRequest) GetId() string {
@@ -2222,7 +2336,7 @@ type ApproveOperationResponse struct {
 
 func (x *ApproveOperationResponse) Reset() {
 	*x = ApproveOperationResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[32]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2234,7 +2348,7 @@ func (x *ApproveOperationResponse) String() string {
 func (*ApproveOperationResponse) ProtoMessage() {}
 
 func (x *ApproveOperationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[32]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2247,7 +2361,7 @@ func (x *ApproveOperationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApproveOperationResponse.ProtoReflect.Descriptor instead.
 func (*ApproveOperationResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{32}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ApproveOperationResponse) GetOperation() *Operation {
@@ -2269,7 +2383,7 @@ type PauseOperationRequest struct {
 
 func (x *PauseOperationRequest) Reset() {
 	*x = PauseOperationRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[33]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2281,7 +2395,7 @@ func (x *PauseOperationRequest) String() string {
 func (*PauseOperationRequest) ProtoMessage() {}
 
 func (x *PauseOperationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[33]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2294,7 +2408,7 @@ func (x *PauseOperationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseOperationRequest.ProtoReflect.Descriptor instead.
 func (*PauseOperationRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{33}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *PauseOperationRequest) GetId() string {
@@ -2334,7 +2448,7 @@ type PauseOperationResponse struct {
 
 func (x *PauseOperationResponse) Reset() {
 	*x = PauseOperationResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[34]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2346,7 +2460,7 @@ func (x *PauseOperationResponse) String() string {
 func (*PauseOperationResponse) ProtoMessage() {}
 
 func (x *PauseOperationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[34]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2359,7 +2473,7 @@ func (x *PauseOperationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseOperationResponse.ProtoReflect.Descriptor instead.
 func (*PauseOperationResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{34}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *PauseOperationResponse) GetOperation() *Operation {
@@ -2381,7 +2495,7 @@ type CancelOperationRequest struct {
 
 func (x *CancelOperationRequest) Reset() {
 	*x = CancelOperationRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[35]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2393,7 +2507,7 @@ func (x *CancelOperationRequest) String() string {
 func (*CancelOperationRequest) ProtoMessage() {}
 
 func (x *CancelOperationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[35]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2406,7 +2520,7 @@ func (x *CancelOperationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelOperationRequest.ProtoReflect.Descriptor instead.
 func (*CancelOperationRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{35}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *CancelOperationRequest) GetId() string {
@@ -2446,7 +2560,7 @@ type CancelOperationResponse struct {
 
 func (x *CancelOperationResponse) Reset() {
 	*x = CancelOperationResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[36]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2458,7 +2572,7 @@ func (x *CancelOperationResponse) String() string {
 func (*CancelOperationResponse) ProtoMessage() {}
 
 func (x *CancelOperationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[36]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2471,7 +2585,7 @@ func (x *CancelOperationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelOperationResponse.ProtoReflect.Descriptor instead.
 func (*CancelOperationResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{36}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *CancelOperationResponse) GetOperation() *Operation {
@@ -2494,7 +2608,7 @@ type MarkOutcomeRequest struct {
 
 func (x *MarkOutcomeRequest) Reset() {
 	*x = MarkOutcomeRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[37]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2506,7 +2620,7 @@ func (x *MarkOutcomeRequest) String() string {
 func (*MarkOutcomeRequest) ProtoMessage() {}
 
 func (x *MarkOutcomeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[37]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2519,7 +2633,7 @@ func (x *MarkOutcomeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkOutcomeRequest.ProtoReflect.Descriptor instead.
 func (*MarkOutcomeRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{37}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *MarkOutcomeRequest) GetSubject() string {
@@ -2567,7 +2681,7 @@ type MarkOutcomeResponse struct {
 
 func (x *MarkOutcomeResponse) Reset() {
 	*x = MarkOutcomeResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[38]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2579,7 +2693,7 @@ func (x *MarkOutcomeResponse) String() string {
 func (*MarkOutcomeResponse) ProtoMessage() {}
 
 func (x *MarkOutcomeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[38]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2592,7 +2706,7 @@ func (x *MarkOutcomeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkOutcomeResponse.ProtoReflect.Descriptor instead.
 func (*MarkOutcomeResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{38}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *MarkOutcomeResponse) GetSubject() string {
@@ -2618,7 +2732,7 @@ type ListModelsRequest struct {
 
 func (x *ListModelsRequest) Reset() {
 	*x = ListModelsRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[39]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2630,7 +2744,7 @@ func (x *ListModelsRequest) String() string {
 func (*ListModelsRequest) ProtoMessage() {}
 
 func (x *ListModelsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[39]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2643,7 +2757,7 @@ func (x *ListModelsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListModelsRequest.ProtoReflect.Descriptor instead.
 func (*ListModelsRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{39}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ListModelsRequest) GetConsistency() string {
@@ -2663,7 +2777,7 @@ type ListModelsResponse struct {
 
 func (x *ListModelsResponse) Reset() {
 	*x = ListModelsResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[40]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2675,7 +2789,7 @@ func (x *ListModelsResponse) String() string {
 func (*ListModelsResponse) ProtoMessage() {}
 
 func (x *ListModelsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[40]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2688,7 +2802,7 @@ func (x *ListModelsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListModelsResponse.ProtoReflect.Descriptor instead.
 func (*ListModelsResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{40}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ListModelsResponse) GetModels() []*Model {
@@ -2715,7 +2829,7 @@ type GetModelRequest struct {
 
 func (x *GetModelRequest) Reset() {
 	*x = GetModelRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[41]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2727,7 +2841,7 @@ func (x *GetModelRequest) String() string {
 func (*GetModelRequest) ProtoMessage() {}
 
 func (x *GetModelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[41]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2740,7 +2854,7 @@ func (x *GetModelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetModelRequest.ProtoReflect.Descriptor instead.
 func (*GetModelRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{41}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *GetModelRequest) GetVersion() string {
@@ -2768,7 +2882,7 @@ type GetModelResponse struct {
 
 func (x *GetModelResponse) Reset() {
 	*x = GetModelResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[42]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2780,7 +2894,7 @@ func (x *GetModelResponse) String() string {
 func (*GetModelResponse) ProtoMessage() {}
 
 func (x *GetModelResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[42]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2793,7 +2907,7 @@ func (x *GetModelResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetModelResponse.ProtoReflect.Descriptor instead.
 func (*GetModelResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{42}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *GetModelResponse) GetModel() *Model {
@@ -2829,7 +2943,7 @@ type AddModelRequest struct {
 
 func (x *AddModelRequest) Reset() {
 	*x = AddModelRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[43]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2841,7 +2955,7 @@ func (x *AddModelRequest) String() string {
 func (*AddModelRequest) ProtoMessage() {}
 
 func (x *AddModelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[43]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2854,7 +2968,7 @@ func (x *AddModelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddModelRequest.ProtoReflect.Descriptor instead.
 func (*AddModelRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{43}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *AddModelRequest) GetFile() []byte {
@@ -2894,7 +3008,7 @@ type AddModelResponse struct {
 
 func (x *AddModelResponse) Reset() {
 	*x = AddModelResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[44]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2906,7 +3020,7 @@ func (x *AddModelResponse) String() string {
 func (*AddModelResponse) ProtoMessage() {}
 
 func (x *AddModelResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[44]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2919,7 +3033,7 @@ func (x *AddModelResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddModelResponse.ProtoReflect.Descriptor instead.
 func (*AddModelResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{44}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *AddModelResponse) GetModel() *Model {
@@ -2941,7 +3055,7 @@ type PromoteModelRequest struct {
 
 func (x *PromoteModelRequest) Reset() {
 	*x = PromoteModelRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[45]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2953,7 +3067,7 @@ func (x *PromoteModelRequest) String() string {
 func (*PromoteModelRequest) ProtoMessage() {}
 
 func (x *PromoteModelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[45]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2966,7 +3080,7 @@ func (x *PromoteModelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteModelRequest.ProtoReflect.Descriptor instead.
 func (*PromoteModelRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{45}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *PromoteModelRequest) GetVersion() string {
@@ -3006,7 +3120,7 @@ type PromoteModelResponse struct {
 
 func (x *PromoteModelResponse) Reset() {
 	*x = PromoteModelResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[46]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3018,7 +3132,7 @@ func (x *PromoteModelResponse) String() string {
 func (*PromoteModelResponse) ProtoMessage() {}
 
 func (x *PromoteModelResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[46]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3031,7 +3145,7 @@ func (x *PromoteModelResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteModelResponse.ProtoReflect.Descriptor instead.
 func (*PromoteModelResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{46}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *PromoteModelResponse) GetModel() *Model {
@@ -3053,7 +3167,7 @@ type DemoteModelRequest struct {
 
 func (x *DemoteModelRequest) Reset() {
 	*x = DemoteModelRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[47]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3065,7 +3179,7 @@ func (x *DemoteModelRequest) String() string {
 func (*DemoteModelRequest) ProtoMessage() {}
 
 func (x *DemoteModelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[47]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3078,7 +3192,7 @@ func (x *DemoteModelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DemoteModelRequest.ProtoReflect.Descriptor instead.
 func (*DemoteModelRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{47}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *DemoteModelRequest) GetVersion() string {
@@ -3118,7 +3232,7 @@ type DemoteModelResponse struct {
 
 func (x *DemoteModelResponse) Reset() {
 	*x = DemoteModelResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[48]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3130,7 +3244,7 @@ func (x *DemoteModelResponse) String() string {
 func (*DemoteModelResponse) ProtoMessage() {}
 
 func (x *DemoteModelResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[48]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3143,7 +3257,7 @@ func (x *DemoteModelResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DemoteModelResponse.ProtoReflect.Descriptor instead.
 func (*DemoteModelResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{48}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *DemoteModelResponse) GetModel() *Model {
@@ -3166,7 +3280,7 @@ type ListResourcesRequest struct {
 
 func (x *ListResourcesRequest) Reset() {
 	*x = ListResourcesRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[49]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3178,7 +3292,7 @@ func (x *ListResourcesRequest) String() string {
 func (*ListResourcesRequest) ProtoMessage() {}
 
 func (x *ListResourcesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[49]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3191,7 +3305,7 @@ func (x *ListResourcesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListResourcesRequest.ProtoReflect.Descriptor instead.
 func (*ListResourcesRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{49}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ListResourcesRequest) GetGroup() string {
@@ -3240,7 +3354,7 @@ type ListResourcesResponse struct {
 
 func (x *ListResourcesResponse) Reset() {
 	*x = ListResourcesResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[50]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3252,7 +3366,7 @@ func (x *ListResourcesResponse) String() string {
 func (*ListResourcesResponse) ProtoMessage() {}
 
 func (x *ListResourcesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[50]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3265,7 +3379,7 @@ func (x *ListResourcesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListResourcesResponse.ProtoReflect.Descriptor instead.
 func (*ListResourcesResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{50}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ListResourcesResponse) GetResources() []*Resource {
@@ -3299,7 +3413,7 @@ type GetResourceRequest struct {
 
 func (x *GetResourceRequest) Reset() {
 	*x = GetResourceRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[51]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3311,7 +3425,7 @@ func (x *GetResourceRequest) String() string {
 func (*GetResourceRequest) ProtoMessage() {}
 
 func (x *GetResourceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[51]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3324,7 +3438,7 @@ func (x *GetResourceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetResourceRequest.ProtoReflect.Descriptor instead.
 func (*GetResourceRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{51}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *GetResourceRequest) GetId() string {
@@ -3354,7 +3468,7 @@ type GetResourceResponse struct {
 
 func (x *GetResourceResponse) Reset() {
 	*x = GetResourceResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[52]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3366,7 +3480,7 @@ func (x *GetResourceResponse) String() string {
 func (*GetResourceResponse) ProtoMessage() {}
 
 func (x *GetResourceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[52]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3379,7 +3493,7 @@ func (x *GetResourceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetResourceResponse.ProtoReflect.Descriptor instead.
 func (*GetResourceResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{52}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *GetResourceResponse) GetResource() *Resource {
@@ -3426,7 +3540,7 @@ type ListNodesRequest struct {
 
 func (x *ListNodesRequest) Reset() {
 	*x = ListNodesRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[53]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3438,7 +3552,7 @@ func (x *ListNodesRequest) String() string {
 func (*ListNodesRequest) ProtoMessage() {}
 
 func (x *ListNodesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[53]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3451,7 +3565,7 @@ func (x *ListNodesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNodesRequest.ProtoReflect.Descriptor instead.
 func (*ListNodesRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{53}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ListNodesRequest) GetConsistency() string {
@@ -3471,7 +3585,7 @@ type ListNodesResponse struct {
 
 func (x *ListNodesResponse) Reset() {
 	*x = ListNodesResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[54]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3483,7 +3597,7 @@ func (x *ListNodesResponse) String() string {
 func (*ListNodesResponse) ProtoMessage() {}
 
 func (x *ListNodesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[54]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3496,7 +3610,7 @@ func (x *ListNodesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNodesResponse.ProtoReflect.Descriptor instead.
 func (*ListNodesResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{54}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ListNodesResponse) GetNodes() []*Node {
@@ -3523,7 +3637,7 @@ type GetNodeRequest struct {
 
 func (x *GetNodeRequest) Reset() {
 	*x = GetNodeRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[55]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3535,7 +3649,7 @@ func (x *GetNodeRequest) String() string {
 func (*GetNodeRequest) ProtoMessage() {}
 
 func (x *GetNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[55]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3548,7 +3662,7 @@ func (x *GetNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetNodeRequest.ProtoReflect.Descriptor instead.
 func (*GetNodeRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{55}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *GetNodeRequest) GetId() string {
@@ -3579,7 +3693,7 @@ type GetNodeResponse struct {
 
 func (x *GetNodeResponse) Reset() {
 	*x = GetNodeResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[56]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3591,7 +3705,7 @@ func (x *GetNodeResponse) String() string {
 func (*GetNodeResponse) ProtoMessage() {}
 
 func (x *GetNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[56]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3604,7 +3718,7 @@ func (x *GetNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetNodeResponse.ProtoReflect.Descriptor instead.
 func (*GetNodeResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{56}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *GetNodeResponse) GetNode() *Node {
@@ -3663,7 +3777,7 @@ type RemoveNodeRequest struct {
 
 func (x *RemoveNodeRequest) Reset() {
 	*x = RemoveNodeRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[57]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3675,7 +3789,7 @@ func (x *RemoveNodeRequest) String() string {
 func (*RemoveNodeRequest) ProtoMessage() {}
 
 func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[57]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3688,7 +3802,7 @@ func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveNodeRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{57}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *RemoveNodeRequest) GetId() string {
@@ -3727,7 +3841,7 @@ type RemoveNodeResponse struct {
 
 func (x *RemoveNodeResponse) Reset() {
 	*x = RemoveNodeResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[58]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3739,7 +3853,7 @@ func (x *RemoveNodeResponse) String() string {
 func (*RemoveNodeResponse) ProtoMessage() {}
 
 func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[58]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3752,7 +3866,7 @@ func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeResponse.ProtoReflect.Descriptor instead.
 func (*RemoveNodeResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{58}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{60}
 }
 
 type PowerOnNodeRequest struct {
@@ -3769,7 +3883,7 @@ type PowerOnNodeRequest struct {
 
 func (x *PowerOnNodeRequest) Reset() {
 	*x = PowerOnNodeRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[59]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3781,7 +3895,7 @@ func (x *PowerOnNodeRequest) String() string {
 func (*PowerOnNodeRequest) ProtoMessage() {}
 
 func (x *PowerOnNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[59]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3794,7 +3908,7 @@ func (x *PowerOnNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PowerOnNodeRequest.ProtoReflect.Descriptor instead.
 func (*PowerOnNodeRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{59}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *PowerOnNodeRequest) GetId() string {
@@ -3833,7 +3947,7 @@ type PowerOnNodeResponse struct {
 
 func (x *PowerOnNodeResponse) Reset() {
 	*x = PowerOnNodeResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[60]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3845,7 +3959,7 @@ func (x *PowerOnNodeResponse) String() string {
 func (*PowerOnNodeResponse) ProtoMessage() {}
 
 func (x *PowerOnNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[60]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3858,7 +3972,7 @@ func (x *PowerOnNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PowerOnNodeResponse.ProtoReflect.Descriptor instead.
 func (*PowerOnNodeResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{60}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{62}
 }
 
 type DiscardKeptFilesRequest struct {
@@ -3874,7 +3988,7 @@ type DiscardKeptFilesRequest struct {
 
 func (x *DiscardKeptFilesRequest) Reset() {
 	*x = DiscardKeptFilesRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[61]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3886,7 +4000,7 @@ func (x *DiscardKeptFilesRequest) String() string {
 func (*DiscardKeptFilesRequest) ProtoMessage() {}
 
 func (x *DiscardKeptFilesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[61]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3899,7 +4013,7 @@ func (x *DiscardKeptFilesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardKeptFilesRequest.ProtoReflect.Descriptor instead.
 func (*DiscardKeptFilesRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{61}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *DiscardKeptFilesRequest) GetId() string {
@@ -3946,7 +4060,7 @@ type DiscardKeptFilesResponse struct {
 
 func (x *DiscardKeptFilesResponse) Reset() {
 	*x = DiscardKeptFilesResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[62]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3958,7 +4072,7 @@ func (x *DiscardKeptFilesResponse) String() string {
 func (*DiscardKeptFilesResponse) ProtoMessage() {}
 
 func (x *DiscardKeptFilesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[62]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3971,7 +4085,7 @@ func (x *DiscardKeptFilesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardKeptFilesResponse.ProtoReflect.Descriptor instead.
 func (*DiscardKeptFilesResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{62}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *DiscardKeptFilesResponse) GetFiles() *KeptFiles {
@@ -3989,7 +4103,7 @@ type ListServersRequest struct {
 
 func (x *ListServersRequest) Reset() {
 	*x = ListServersRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[63]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4001,7 +4115,7 @@ func (x *ListServersRequest) String() string {
 func (*ListServersRequest) ProtoMessage() {}
 
 func (x *ListServersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[63]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4014,7 +4128,7 @@ func (x *ListServersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServersRequest.ProtoReflect.Descriptor instead.
 func (*ListServersRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{63}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{65}
 }
 
 type ListServersResponse struct {
@@ -4026,7 +4140,7 @@ type ListServersResponse struct {
 
 func (x *ListServersResponse) Reset() {
 	*x = ListServersResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[64]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4038,7 +4152,7 @@ func (x *ListServersResponse) String() string {
 func (*ListServersResponse) ProtoMessage() {}
 
 func (x *ListServersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[64]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4051,7 +4165,7 @@ func (x *ListServersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServersResponse.ProtoReflect.Descriptor instead.
 func (*ListServersResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{64}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ListServersResponse) GetServers() []*Server {
@@ -4071,7 +4185,7 @@ type RemoveServerRequest struct {
 
 func (x *RemoveServerRequest) Reset() {
 	*x = RemoveServerRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[65]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4083,7 +4197,7 @@ func (x *RemoveServerRequest) String() string {
 func (*RemoveServerRequest) ProtoMessage() {}
 
 func (x *RemoveServerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[65]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4096,7 +4210,7 @@ func (x *RemoveServerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveServerRequest.ProtoReflect.Descriptor instead.
 func (*RemoveServerRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{65}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *RemoveServerRequest) GetId() string {
@@ -4121,7 +4235,7 @@ type RemoveServerResponse struct {
 
 func (x *RemoveServerResponse) Reset() {
 	*x = RemoveServerResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[66]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4133,7 +4247,7 @@ func (x *RemoveServerResponse) String() string {
 func (*RemoveServerResponse) ProtoMessage() {}
 
 func (x *RemoveServerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[66]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4146,7 +4260,7 @@ func (x *RemoveServerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveServerResponse.ProtoReflect.Descriptor instead.
 func (*RemoveServerResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{66}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{68}
 }
 
 type TransferLeadershipRequest struct {
@@ -4159,7 +4273,7 @@ type TransferLeadershipRequest struct {
 
 func (x *TransferLeadershipRequest) Reset() {
 	*x = TransferLeadershipRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[67]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4171,7 +4285,7 @@ func (x *TransferLeadershipRequest) String() string {
 func (*TransferLeadershipRequest) ProtoMessage() {}
 
 func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[67]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4184,7 +4298,7 @@ func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{67}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *TransferLeadershipRequest) GetTo() string {
@@ -4210,7 +4324,7 @@ type TransferLeadershipResponse struct {
 
 func (x *TransferLeadershipResponse) Reset() {
 	*x = TransferLeadershipResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[68]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4222,7 +4336,7 @@ func (x *TransferLeadershipResponse) String() string {
 func (*TransferLeadershipResponse) ProtoMessage() {}
 
 func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[68]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4235,7 +4349,7 @@ func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{68}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *TransferLeadershipResponse) GetLeader() string {
@@ -4255,7 +4369,7 @@ type RaiseFeatureVersionRequest struct {
 
 func (x *RaiseFeatureVersionRequest) Reset() {
 	*x = RaiseFeatureVersionRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[69]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4267,7 +4381,7 @@ func (x *RaiseFeatureVersionRequest) String() string {
 func (*RaiseFeatureVersionRequest) ProtoMessage() {}
 
 func (x *RaiseFeatureVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[69]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4280,7 +4394,7 @@ func (x *RaiseFeatureVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaiseFeatureVersionRequest.ProtoReflect.Descriptor instead.
 func (*RaiseFeatureVersionRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{69}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *RaiseFeatureVersionRequest) GetReason() string {
@@ -4308,7 +4422,7 @@ type RaiseFeatureVersionResponse struct {
 
 func (x *RaiseFeatureVersionResponse) Reset() {
 	*x = RaiseFeatureVersionResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[70]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4320,7 +4434,7 @@ func (x *RaiseFeatureVersionResponse) String() string {
 func (*RaiseFeatureVersionResponse) ProtoMessage() {}
 
 func (x *RaiseFeatureVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[70]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4333,7 +4447,7 @@ func (x *RaiseFeatureVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaiseFeatureVersionResponse.ProtoReflect.Descriptor instead.
 func (*RaiseFeatureVersionResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{70}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *RaiseFeatureVersionResponse) GetFrom() uint32 {
@@ -4367,7 +4481,7 @@ type PlanRequest struct {
 
 func (x *PlanRequest) Reset() {
 	*x = PlanRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[71]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4379,7 +4493,7 @@ func (x *PlanRequest) String() string {
 func (*PlanRequest) ProtoMessage() {}
 
 func (x *PlanRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[71]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4392,7 +4506,7 @@ func (x *PlanRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanRequest.ProtoReflect.Descriptor instead.
 func (*PlanRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{71}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *PlanRequest) GetGroup() string {
@@ -4419,7 +4533,7 @@ type PlanResponse struct {
 
 func (x *PlanResponse) Reset() {
 	*x = PlanResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[72]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4431,7 +4545,7 @@ func (x *PlanResponse) String() string {
 func (*PlanResponse) ProtoMessage() {}
 
 func (x *PlanResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[72]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4444,7 +4558,7 @@ func (x *PlanResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanResponse.ProtoReflect.Descriptor instead.
 func (*PlanResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{72}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *PlanResponse) GetDecisions() []*Decision {
@@ -4470,7 +4584,7 @@ type ExplainRequest struct {
 
 func (x *ExplainRequest) Reset() {
 	*x = ExplainRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[73]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4482,7 +4596,7 @@ func (x *ExplainRequest) String() string {
 func (*ExplainRequest) ProtoMessage() {}
 
 func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[73]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4495,7 +4609,7 @@ func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{73}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ExplainRequest) GetSubject() string {
@@ -4522,7 +4636,7 @@ type ExplainResponse struct {
 
 func (x *ExplainResponse) Reset() {
 	*x = ExplainResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[74]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4534,7 +4648,7 @@ func (x *ExplainResponse) String() string {
 func (*ExplainResponse) ProtoMessage() {}
 
 func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[74]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4547,7 +4661,7 @@ func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainResponse.ProtoReflect.Descriptor instead.
 func (*ExplainResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{74}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ExplainResponse) GetDecision() *Decision {
@@ -4625,7 +4739,7 @@ type ListDecisionsRequest struct {
 
 func (x *ListDecisionsRequest) Reset() {
 	*x = ListDecisionsRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[75]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4637,7 +4751,7 @@ func (x *ListDecisionsRequest) String() string {
 func (*ListDecisionsRequest) ProtoMessage() {}
 
 func (x *ListDecisionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[75]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4650,7 +4764,7 @@ func (x *ListDecisionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDecisionsRequest.ProtoReflect.Descriptor instead.
 func (*ListDecisionsRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{75}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *ListDecisionsRequest) GetGroup() string {
@@ -4692,7 +4806,7 @@ type ListDecisionsResponse struct {
 
 func (x *ListDecisionsResponse) Reset() {
 	*x = ListDecisionsResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[76]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4704,7 +4818,7 @@ func (x *ListDecisionsResponse) String() string {
 func (*ListDecisionsResponse) ProtoMessage() {}
 
 func (x *ListDecisionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[76]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4717,7 +4831,7 @@ func (x *ListDecisionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDecisionsResponse.ProtoReflect.Descriptor instead.
 func (*ListDecisionsResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{76}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *ListDecisionsResponse) GetDecisions() []*Decision {
@@ -4750,7 +4864,7 @@ type ListHoldsRequest struct {
 
 func (x *ListHoldsRequest) Reset() {
 	*x = ListHoldsRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[77]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4762,7 +4876,7 @@ func (x *ListHoldsRequest) String() string {
 func (*ListHoldsRequest) ProtoMessage() {}
 
 func (x *ListHoldsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[77]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4775,7 +4889,7 @@ func (x *ListHoldsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListHoldsRequest.ProtoReflect.Descriptor instead.
 func (*ListHoldsRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{77}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ListHoldsRequest) GetConsistency() string {
@@ -4796,7 +4910,7 @@ type ListHoldsResponse struct {
 
 func (x *ListHoldsResponse) Reset() {
 	*x = ListHoldsResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[78]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4808,7 +4922,7 @@ func (x *ListHoldsResponse) String() string {
 func (*ListHoldsResponse) ProtoMessage() {}
 
 func (x *ListHoldsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[78]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4821,7 +4935,7 @@ func (x *ListHoldsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListHoldsResponse.ProtoReflect.Descriptor instead.
 func (*ListHoldsResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{78}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ListHoldsResponse) GetHolds() []*Hold {
@@ -4860,7 +4974,7 @@ type SetHoldRequest struct {
 
 func (x *SetHoldRequest) Reset() {
 	*x = SetHoldRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[79]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4872,7 +4986,7 @@ func (x *SetHoldRequest) String() string {
 func (*SetHoldRequest) ProtoMessage() {}
 
 func (x *SetHoldRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[79]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4885,7 +4999,7 @@ func (x *SetHoldRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetHoldRequest.ProtoReflect.Descriptor instead.
 func (*SetHoldRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{79}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *SetHoldRequest) GetMode() string {
@@ -4946,7 +5060,7 @@ type SetHoldResponse struct {
 
 func (x *SetHoldResponse) Reset() {
 	*x = SetHoldResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[80]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4958,7 +5072,7 @@ func (x *SetHoldResponse) String() string {
 func (*SetHoldResponse) ProtoMessage() {}
 
 func (x *SetHoldResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[80]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4971,7 +5085,7 @@ func (x *SetHoldResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetHoldResponse.ProtoReflect.Descriptor instead.
 func (*SetHoldResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{80}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *SetHoldResponse) GetHold() *Hold {
@@ -4994,7 +5108,7 @@ type LiftHoldRequest struct {
 
 func (x *LiftHoldRequest) Reset() {
 	*x = LiftHoldRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[81]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5006,7 +5120,7 @@ func (x *LiftHoldRequest) String() string {
 func (*LiftHoldRequest) ProtoMessage() {}
 
 func (x *LiftHoldRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[81]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5019,7 +5133,7 @@ func (x *LiftHoldRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LiftHoldRequest.ProtoReflect.Descriptor instead.
 func (*LiftHoldRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{81}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *LiftHoldRequest) GetMode() string {
@@ -5065,7 +5179,7 @@ type LiftHoldResponse struct {
 
 func (x *LiftHoldResponse) Reset() {
 	*x = LiftHoldResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[82]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5077,7 +5191,7 @@ func (x *LiftHoldResponse) String() string {
 func (*LiftHoldResponse) ProtoMessage() {}
 
 func (x *LiftHoldResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[82]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5090,7 +5204,7 @@ func (x *LiftHoldResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LiftHoldResponse.ProtoReflect.Descriptor instead.
 func (*LiftHoldResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{82}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{84}
 }
 
 type ClearStormRequest struct {
@@ -5104,7 +5218,7 @@ type ClearStormRequest struct {
 
 func (x *ClearStormRequest) Reset() {
 	*x = ClearStormRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[83]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5116,7 +5230,7 @@ func (x *ClearStormRequest) String() string {
 func (*ClearStormRequest) ProtoMessage() {}
 
 func (x *ClearStormRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[83]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5129,7 +5243,7 @@ func (x *ClearStormRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearStormRequest.ProtoReflect.Descriptor instead.
 func (*ClearStormRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{83}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ClearStormRequest) GetEnvironment() string {
@@ -5161,7 +5275,7 @@ type ClearStormResponse struct {
 
 func (x *ClearStormResponse) Reset() {
 	*x = ClearStormResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[84]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5173,7 +5287,7 @@ func (x *ClearStormResponse) String() string {
 func (*ClearStormResponse) ProtoMessage() {}
 
 func (x *ClearStormResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[84]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5186,7 +5300,7 @@ func (x *ClearStormResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearStormResponse.ProtoReflect.Descriptor instead.
 func (*ClearStormResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{84}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{86}
 }
 
 type CreateTokenRequest struct {
@@ -5204,7 +5318,7 @@ type CreateTokenRequest struct {
 
 func (x *CreateTokenRequest) Reset() {
 	*x = CreateTokenRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[85]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5216,7 +5330,7 @@ func (x *CreateTokenRequest) String() string {
 func (*CreateTokenRequest) ProtoMessage() {}
 
 func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[85]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5229,7 +5343,7 @@ func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenRequest.ProtoReflect.Descriptor instead.
 func (*CreateTokenRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{85}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *CreateTokenRequest) GetRole() string {
@@ -5291,7 +5405,7 @@ type CreateTokenResponse struct {
 
 func (x *CreateTokenResponse) Reset() {
 	*x = CreateTokenResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[86]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5303,7 +5417,7 @@ func (x *CreateTokenResponse) String() string {
 func (*CreateTokenResponse) ProtoMessage() {}
 
 func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[86]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5316,7 +5430,7 @@ func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenResponse.ProtoReflect.Descriptor instead.
 func (*CreateTokenResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{86}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *CreateTokenResponse) GetToken() *JoinToken {
@@ -5342,7 +5456,7 @@ type ListTokensRequest struct {
 
 func (x *ListTokensRequest) Reset() {
 	*x = ListTokensRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[87]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5354,7 +5468,7 @@ func (x *ListTokensRequest) String() string {
 func (*ListTokensRequest) ProtoMessage() {}
 
 func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[87]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5367,7 +5481,7 @@ func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensRequest.ProtoReflect.Descriptor instead.
 func (*ListTokensRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{87}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *ListTokensRequest) GetConsistency() string {
@@ -5386,7 +5500,7 @@ type ListTokensResponse struct {
 
 func (x *ListTokensResponse) Reset() {
 	*x = ListTokensResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[88]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5398,7 +5512,7 @@ func (x *ListTokensResponse) String() string {
 func (*ListTokensResponse) ProtoMessage() {}
 
 func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[88]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5411,7 +5525,7 @@ func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensResponse.ProtoReflect.Descriptor instead.
 func (*ListTokensResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{88}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *ListTokensResponse) GetTokens() []*JoinToken {
@@ -5431,7 +5545,7 @@ type RevokeTokenRequest struct {
 
 func (x *RevokeTokenRequest) Reset() {
 	*x = RevokeTokenRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[89]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5443,7 +5557,7 @@ func (x *RevokeTokenRequest) String() string {
 func (*RevokeTokenRequest) ProtoMessage() {}
 
 func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[89]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5456,7 +5570,7 @@ func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenRequest.ProtoReflect.Descriptor instead.
 func (*RevokeTokenRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{89}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *RevokeTokenRequest) GetId() string {
@@ -5481,7 +5595,7 @@ type RevokeTokenResponse struct {
 
 func (x *RevokeTokenResponse) Reset() {
 	*x = RevokeTokenResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[90]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5493,7 +5607,7 @@ func (x *RevokeTokenResponse) String() string {
 func (*RevokeTokenResponse) ProtoMessage() {}
 
 func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[90]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5506,7 +5620,7 @@ func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenResponse.ProtoReflect.Descriptor instead.
 func (*RevokeTokenResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{90}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{92}
 }
 
 type SaveSnapshotRequest struct {
@@ -5517,7 +5631,7 @@ type SaveSnapshotRequest struct {
 
 func (x *SaveSnapshotRequest) Reset() {
 	*x = SaveSnapshotRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[91]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5529,7 +5643,7 @@ func (x *SaveSnapshotRequest) String() string {
 func (*SaveSnapshotRequest) ProtoMessage() {}
 
 func (x *SaveSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[91]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5542,7 +5656,7 @@ func (x *SaveSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SaveSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*SaveSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{91}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{93}
 }
 
 type SaveSnapshotResponse struct {
@@ -5554,7 +5668,7 @@ type SaveSnapshotResponse struct {
 
 func (x *SaveSnapshotResponse) Reset() {
 	*x = SaveSnapshotResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[92]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5566,7 +5680,7 @@ func (x *SaveSnapshotResponse) String() string {
 func (*SaveSnapshotResponse) ProtoMessage() {}
 
 func (x *SaveSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[92]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5579,7 +5693,7 @@ func (x *SaveSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SaveSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*SaveSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{92}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *SaveSnapshotResponse) GetData() []byte {
@@ -5601,7 +5715,7 @@ type StageSnapshotRequest struct {
 
 func (x *StageSnapshotRequest) Reset() {
 	*x = StageSnapshotRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[93]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5613,7 +5727,7 @@ func (x *StageSnapshotRequest) String() string {
 func (*StageSnapshotRequest) ProtoMessage() {}
 
 func (x *StageSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[93]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5626,7 +5740,7 @@ func (x *StageSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StageSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*StageSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{93}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *StageSnapshotRequest) GetId() string {
@@ -5665,7 +5779,7 @@ type StageSnapshotResponse struct {
 
 func (x *StageSnapshotResponse) Reset() {
 	*x = StageSnapshotResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[94]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5677,7 +5791,7 @@ func (x *StageSnapshotResponse) String() string {
 func (*StageSnapshotResponse) ProtoMessage() {}
 
 func (x *StageSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[94]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5690,7 +5804,7 @@ func (x *StageSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StageSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*StageSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{94}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{96}
 }
 
 type RestoreSnapshotRequest struct {
@@ -5707,7 +5821,7 @@ type RestoreSnapshotRequest struct {
 
 func (x *RestoreSnapshotRequest) Reset() {
 	*x = RestoreSnapshotRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[95]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5719,7 +5833,7 @@ func (x *RestoreSnapshotRequest) String() string {
 func (*RestoreSnapshotRequest) ProtoMessage() {}
 
 func (x *RestoreSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[95]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5732,7 +5846,7 @@ func (x *RestoreSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*RestoreSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{95}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *RestoreSnapshotRequest) GetId() string {
@@ -5787,7 +5901,7 @@ type RestoreSnapshotResponse struct {
 
 func (x *RestoreSnapshotResponse) Reset() {
 	*x = RestoreSnapshotResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[96]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5799,7 +5913,7 @@ func (x *RestoreSnapshotResponse) String() string {
 func (*RestoreSnapshotResponse) ProtoMessage() {}
 
 func (x *RestoreSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[96]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5812,7 +5926,7 @@ func (x *RestoreSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*RestoreSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{96}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *RestoreSnapshotResponse) GetSnapshot() *Snapshot {
@@ -5849,7 +5963,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[97]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5861,7 +5975,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[97]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5874,7 +5988,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{97}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *Snapshot) GetCluster() string {
@@ -5966,7 +6080,7 @@ type SnapshotGroup struct {
 
 func (x *SnapshotGroup) Reset() {
 	*x = SnapshotGroup{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[98]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5978,7 +6092,7 @@ func (x *SnapshotGroup) String() string {
 func (*SnapshotGroup) ProtoMessage() {}
 
 func (x *SnapshotGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[98]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5991,7 +6105,7 @@ func (x *SnapshotGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotGroup.ProtoReflect.Descriptor instead.
 func (*SnapshotGroup) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{98}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *SnapshotGroup) GetId() string {
@@ -6034,7 +6148,7 @@ type AcceptGroupRequest struct {
 
 func (x *AcceptGroupRequest) Reset() {
 	*x = AcceptGroupRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[99]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6046,7 +6160,7 @@ func (x *AcceptGroupRequest) String() string {
 func (*AcceptGroupRequest) ProtoMessage() {}
 
 func (x *AcceptGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[99]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6059,7 +6173,7 @@ func (x *AcceptGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptGroupRequest.ProtoReflect.Descriptor instead.
 func (*AcceptGroupRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{99}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *AcceptGroupRequest) GetId() string {
@@ -6104,7 +6218,7 @@ type AcceptGroupResponse struct {
 
 func (x *AcceptGroupResponse) Reset() {
 	*x = AcceptGroupResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[100]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6116,7 +6230,7 @@ func (x *AcceptGroupResponse) String() string {
 func (*AcceptGroupResponse) ProtoMessage() {}
 
 func (x *AcceptGroupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[100]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6129,7 +6243,7 @@ func (x *AcceptGroupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptGroupResponse.ProtoReflect.Descriptor instead.
 func (*AcceptGroupResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{100}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *AcceptGroupResponse) GetCause() string {
@@ -6174,7 +6288,7 @@ type Finding struct {
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[101]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6186,7 +6300,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[101]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6199,7 +6313,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{101}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *Finding) GetResource() string {
@@ -6248,7 +6362,7 @@ type WaiveNodeRequest struct {
 
 func (x *WaiveNodeRequest) Reset() {
 	*x = WaiveNodeRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[102]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6260,7 +6374,7 @@ func (x *WaiveNodeRequest) String() string {
 func (*WaiveNodeRequest) ProtoMessage() {}
 
 func (x *WaiveNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[102]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6273,7 +6387,7 @@ func (x *WaiveNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaiveNodeRequest.ProtoReflect.Descriptor instead.
 func (*WaiveNodeRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{102}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *WaiveNodeRequest) GetId() string {
@@ -6305,7 +6419,7 @@ type WaiveNodeResponse struct {
 
 func (x *WaiveNodeResponse) Reset() {
 	*x = WaiveNodeResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[103]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6317,7 +6431,7 @@ func (x *WaiveNodeResponse) String() string {
 func (*WaiveNodeResponse) ProtoMessage() {}
 
 func (x *WaiveNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[103]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6330,7 +6444,7 @@ func (x *WaiveNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaiveNodeResponse.ProtoReflect.Descriptor instead.
 func (*WaiveNodeResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{103}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{105}
 }
 
 type ListEventsRequest struct {
@@ -6346,7 +6460,7 @@ type ListEventsRequest struct {
 
 func (x *ListEventsRequest) Reset() {
 	*x = ListEventsRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[104]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6358,7 +6472,7 @@ func (x *ListEventsRequest) String() string {
 func (*ListEventsRequest) ProtoMessage() {}
 
 func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[104]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6371,7 +6485,7 @@ func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsRequest.ProtoReflect.Descriptor instead.
 func (*ListEventsRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{104}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *ListEventsRequest) GetAfter() uint64 {
@@ -6419,7 +6533,7 @@ type ListEventsResponse struct {
 
 func (x *ListEventsResponse) Reset() {
 	*x = ListEventsResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[105]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6431,7 +6545,7 @@ func (x *ListEventsResponse) String() string {
 func (*ListEventsResponse) ProtoMessage() {}
 
 func (x *ListEventsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[105]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6444,7 +6558,7 @@ func (x *ListEventsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsResponse.ProtoReflect.Descriptor instead.
 func (*ListEventsResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{105}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *ListEventsResponse) GetEvents() []*Event {
@@ -6472,7 +6586,7 @@ type WatchRequest struct {
 
 func (x *WatchRequest) Reset() {
 	*x = WatchRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[106]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6484,7 +6598,7 @@ func (x *WatchRequest) String() string {
 func (*WatchRequest) ProtoMessage() {}
 
 func (x *WatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[106]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6497,7 +6611,7 @@ func (x *WatchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchRequest.ProtoReflect.Descriptor instead.
 func (*WatchRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{106}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *WatchRequest) GetAfter() uint64 {
@@ -6535,7 +6649,7 @@ type WatchResponse struct {
 
 func (x *WatchResponse) Reset() {
 	*x = WatchResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[107]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6547,7 +6661,7 @@ func (x *WatchResponse) String() string {
 func (*WatchResponse) ProtoMessage() {}
 
 func (x *WatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[107]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6560,7 +6674,7 @@ func (x *WatchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchResponse.ProtoReflect.Descriptor instead.
 func (*WatchResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{107}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *WatchResponse) GetItem() isWatchResponse_Item {
@@ -6636,7 +6750,7 @@ type EnrollRequest struct {
 
 func (x *EnrollRequest) Reset() {
 	*x = EnrollRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[108]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6648,7 +6762,7 @@ func (x *EnrollRequest) String() string {
 func (*EnrollRequest) ProtoMessage() {}
 
 func (x *EnrollRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[108]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6661,7 +6775,7 @@ func (x *EnrollRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnrollRequest.ProtoReflect.Descriptor instead.
 func (*EnrollRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{108}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *EnrollRequest) GetToken() string {
@@ -6730,7 +6844,7 @@ type EnrollResponse struct {
 
 func (x *EnrollResponse) Reset() {
 	*x = EnrollResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[109]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6742,7 +6856,7 @@ func (x *EnrollResponse) String() string {
 func (*EnrollResponse) ProtoMessage() {}
 
 func (x *EnrollResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[109]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6755,7 +6869,7 @@ func (x *EnrollResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnrollResponse.ProtoReflect.Descriptor instead.
 func (*EnrollResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{109}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *EnrollResponse) GetCertificate() []byte {
@@ -6836,7 +6950,7 @@ type ConnectRequest struct {
 
 func (x *ConnectRequest) Reset() {
 	*x = ConnectRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[110]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6848,7 +6962,7 @@ func (x *ConnectRequest) String() string {
 func (*ConnectRequest) ProtoMessage() {}
 
 func (x *ConnectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[110]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6861,7 +6975,7 @@ func (x *ConnectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConnectRequest.ProtoReflect.Descriptor instead.
 func (*ConnectRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{110}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *ConnectRequest) GetItem() isConnectRequest_Item {
@@ -6973,7 +7087,7 @@ type Hello struct {
 
 func (x *Hello) Reset() {
 	*x = Hello{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[111]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6985,7 +7099,7 @@ func (x *Hello) String() string {
 func (*Hello) ProtoMessage() {}
 
 func (x *Hello) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[111]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6998,7 +7112,7 @@ func (x *Hello) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hello.ProtoReflect.Descriptor instead.
 func (*Hello) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{111}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *Hello) GetNode() string {
@@ -7188,7 +7302,7 @@ type Holding struct {
 
 func (x *Holding) Reset() {
 	*x = Holding{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[112]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7200,7 +7314,7 @@ func (x *Holding) String() string {
 func (*Holding) ProtoMessage() {}
 
 func (x *Holding) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[112]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7213,7 +7327,7 @@ func (x *Holding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Holding.ProtoReflect.Descriptor instead.
 func (*Holding) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{112}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *Holding) GetResource() *Resource {
@@ -7268,7 +7382,7 @@ type Report struct {
 
 func (x *Report) Reset() {
 	*x = Report{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[113]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7280,7 +7394,7 @@ func (x *Report) String() string {
 func (*Report) ProtoMessage() {}
 
 func (x *Report) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[113]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7293,7 +7407,7 @@ func (x *Report) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Report.ProtoReflect.Descriptor instead.
 func (*Report) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{113}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *Report) GetSeq() uint64 {
@@ -7461,7 +7575,7 @@ type FailedCheck struct {
 
 func (x *FailedCheck) Reset() {
 	*x = FailedCheck{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[114]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7473,7 +7587,7 @@ func (x *FailedCheck) String() string {
 func (*FailedCheck) ProtoMessage() {}
 
 func (x *FailedCheck) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[114]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7486,7 +7600,7 @@ func (x *FailedCheck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailedCheck.ProtoReflect.Descriptor instead.
 func (*FailedCheck) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{114}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *FailedCheck) GetGroup() string {
@@ -7529,7 +7643,7 @@ type TaskUpdate struct {
 
 func (x *TaskUpdate) Reset() {
 	*x = TaskUpdate{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[115]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7541,7 +7655,7 @@ func (x *TaskUpdate) String() string {
 func (*TaskUpdate) ProtoMessage() {}
 
 func (x *TaskUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[115]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7554,7 +7668,7 @@ func (x *TaskUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskUpdate.ProtoReflect.Descriptor instead.
 func (*TaskUpdate) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{115}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *TaskUpdate) GetId() string {
@@ -7696,7 +7810,7 @@ type TakeoverFindings struct {
 
 func (x *TakeoverFindings) Reset() {
 	*x = TakeoverFindings{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[116]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7708,7 +7822,7 @@ func (x *TakeoverFindings) String() string {
 func (*TakeoverFindings) ProtoMessage() {}
 
 func (x *TakeoverFindings) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[116]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7721,7 +7835,7 @@ func (x *TakeoverFindings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeoverFindings.ProtoReflect.Descriptor instead.
 func (*TakeoverFindings) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{116}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *TakeoverFindings) GetBlocker() string {
@@ -7764,7 +7878,7 @@ type VMPaths struct {
 
 func (x *VMPaths) Reset() {
 	*x = VMPaths{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[117]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7776,7 +7890,7 @@ func (x *VMPaths) String() string {
 func (*VMPaths) ProtoMessage() {}
 
 func (x *VMPaths) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[117]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7789,7 +7903,7 @@ func (x *VMPaths) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VMPaths.ProtoReflect.Descriptor instead.
 func (*VMPaths) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{117}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *VMPaths) GetUplink() string {
@@ -7830,7 +7944,7 @@ type ConnectResponse struct {
 
 func (x *ConnectResponse) Reset() {
 	*x = ConnectResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[118]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7842,7 +7956,7 @@ func (x *ConnectResponse) String() string {
 func (*ConnectResponse) ProtoMessage() {}
 
 func (x *ConnectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[118]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7855,7 +7969,7 @@ func (x *ConnectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConnectResponse.ProtoReflect.Descriptor instead.
 func (*ConnectResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{118}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *ConnectResponse) GetItem() isConnectResponse_Item {
@@ -7987,7 +8101,7 @@ type Assignment struct {
 
 func (x *Assignment) Reset() {
 	*x = Assignment{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[119]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7999,7 +8113,7 @@ func (x *Assignment) String() string {
 func (*Assignment) ProtoMessage() {}
 
 func (x *Assignment) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[119]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8012,7 +8126,7 @@ func (x *Assignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Assignment.ProtoReflect.Descriptor instead.
 func (*Assignment) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{119}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *Assignment) GetRevision() uint64 {
@@ -8138,7 +8252,7 @@ type AvoidedEndpoint struct {
 
 func (x *AvoidedEndpoint) Reset() {
 	*x = AvoidedEndpoint{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[120]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8150,7 +8264,7 @@ func (x *AvoidedEndpoint) String() string {
 func (*AvoidedEndpoint) ProtoMessage() {}
 
 func (x *AvoidedEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[120]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8163,7 +8277,7 @@ func (x *AvoidedEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AvoidedEndpoint.ProtoReflect.Descriptor instead.
 func (*AvoidedEndpoint) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{120}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *AvoidedEndpoint) GetGroup() string {
@@ -8194,7 +8308,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[121]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8206,7 +8320,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[121]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8219,7 +8333,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{121}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *Member) GetGroup() string {
@@ -8272,7 +8386,7 @@ type DatabaseCopy struct {
 
 func (x *DatabaseCopy) Reset() {
 	*x = DatabaseCopy{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[122]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8284,7 +8398,7 @@ func (x *DatabaseCopy) String() string {
 func (*DatabaseCopy) ProtoMessage() {}
 
 func (x *DatabaseCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[122]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8297,7 +8411,7 @@ func (x *DatabaseCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DatabaseCopy.ProtoReflect.Descriptor instead.
 func (*DatabaseCopy) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{122}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *DatabaseCopy) GetResource() string {
@@ -8355,7 +8469,7 @@ type AssignedResource struct {
 
 func (x *AssignedResource) Reset() {
 	*x = AssignedResource{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[123]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8367,7 +8481,7 @@ func (x *AssignedResource) String() string {
 func (*AssignedResource) ProtoMessage() {}
 
 func (x *AssignedResource) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[123]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8380,7 +8494,7 @@ func (x *AssignedResource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AssignedResource.ProtoReflect.Descriptor instead.
 func (*AssignedResource) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{123}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *AssignedResource) GetResource() *Resource {
@@ -8451,7 +8565,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[124]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8463,7 +8577,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[124]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8476,7 +8590,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{124}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *Task) GetId() string {
@@ -8680,7 +8794,7 @@ type ReportAck struct {
 
 func (x *ReportAck) Reset() {
 	*x = ReportAck{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[125]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8692,7 +8806,7 @@ func (x *ReportAck) String() string {
 func (*ReportAck) ProtoMessage() {}
 
 func (x *ReportAck) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[125]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8705,7 +8819,7 @@ func (x *ReportAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportAck.ProtoReflect.Descriptor instead.
 func (*ReportAck) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{125}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *ReportAck) GetSeq() uint64 {
@@ -8821,7 +8935,7 @@ type Diversion struct {
 
 func (x *Diversion) Reset() {
 	*x = Diversion{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[126]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8833,7 +8947,7 @@ func (x *Diversion) String() string {
 func (*Diversion) ProtoMessage() {}
 
 func (x *Diversion) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[126]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8846,7 +8960,7 @@ func (x *Diversion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Diversion.ProtoReflect.Descriptor instead.
 func (*Diversion) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{126}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *Diversion) GetGroup() string {
@@ -8903,7 +9017,7 @@ type HandOver struct {
 
 func (x *HandOver) Reset() {
 	*x = HandOver{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[127]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8915,7 +9029,7 @@ func (x *HandOver) String() string {
 func (*HandOver) ProtoMessage() {}
 
 func (x *HandOver) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[127]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8928,7 +9042,7 @@ func (x *HandOver) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HandOver.ProtoReflect.Descriptor instead.
 func (*HandOver) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{127}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *HandOver) GetGroup() string {
@@ -8964,7 +9078,7 @@ type ValidEpochs struct {
 
 func (x *ValidEpochs) Reset() {
 	*x = ValidEpochs{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[128]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8976,7 +9090,7 @@ func (x *ValidEpochs) String() string {
 func (*ValidEpochs) ProtoMessage() {}
 
 func (x *ValidEpochs) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[128]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8989,7 +9103,7 @@ func (x *ValidEpochs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ValidEpochs.ProtoReflect.Descriptor instead.
 func (*ValidEpochs) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{128}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *ValidEpochs) GetSeq() uint64 {
@@ -9018,7 +9132,7 @@ type ValidEpoch struct {
 
 func (x *ValidEpoch) Reset() {
 	*x = ValidEpoch{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[129]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9030,7 +9144,7 @@ func (x *ValidEpoch) String() string {
 func (*ValidEpoch) ProtoMessage() {}
 
 func (x *ValidEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[129]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9043,7 +9157,7 @@ func (x *ValidEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ValidEpoch.ProtoReflect.Descriptor instead.
 func (*ValidEpoch) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{129}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *ValidEpoch) GetGroup() string {
@@ -9080,7 +9194,7 @@ type NearShares struct {
 
 func (x *NearShares) Reset() {
 	*x = NearShares{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[130]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9092,7 +9206,7 @@ func (x *NearShares) String() string {
 func (*NearShares) ProtoMessage() {}
 
 func (x *NearShares) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[130]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9105,7 +9219,7 @@ func (x *NearShares) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NearShares.ProtoReflect.Descriptor instead.
 func (*NearShares) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{130}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *NearShares) GetGroup() string {
@@ -9146,7 +9260,7 @@ type EndpointScore struct {
 
 func (x *EndpointScore) Reset() {
 	*x = EndpointScore{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[131]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9158,7 +9272,7 @@ func (x *EndpointScore) String() string {
 func (*EndpointScore) ProtoMessage() {}
 
 func (x *EndpointScore) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[131]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9171,7 +9285,7 @@ func (x *EndpointScore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointScore.ProtoReflect.Descriptor instead.
 func (*EndpointScore) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{131}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *EndpointScore) GetResource() string {
@@ -9197,7 +9311,7 @@ type Redirect struct {
 
 func (x *Redirect) Reset() {
 	*x = Redirect{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[132]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9209,7 +9323,7 @@ func (x *Redirect) String() string {
 func (*Redirect) ProtoMessage() {}
 
 func (x *Redirect) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[132]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9222,7 +9336,7 @@ func (x *Redirect) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Redirect.ProtoReflect.Descriptor instead.
 func (*Redirect) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{132}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *Redirect) GetAddress() string {
@@ -9250,7 +9364,7 @@ type RenewRequest struct {
 
 func (x *RenewRequest) Reset() {
 	*x = RenewRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[133]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9262,7 +9376,7 @@ func (x *RenewRequest) String() string {
 func (*RenewRequest) ProtoMessage() {}
 
 func (x *RenewRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[133]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9275,7 +9389,7 @@ func (x *RenewRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewRequest.ProtoReflect.Descriptor instead.
 func (*RenewRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{133}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *RenewRequest) GetGroup() string {
@@ -9353,7 +9467,7 @@ type RenewResponse struct {
 
 func (x *RenewResponse) Reset() {
 	*x = RenewResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[134]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9365,7 +9479,7 @@ func (x *RenewResponse) String() string {
 func (*RenewResponse) ProtoMessage() {}
 
 func (x *RenewResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[134]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9378,7 +9492,7 @@ func (x *RenewResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewResponse.ProtoReflect.Descriptor instead.
 func (*RenewResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{134}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *RenewResponse) GetGranted() bool {
@@ -9447,7 +9561,7 @@ type KeepLeasesRequest struct {
 
 func (x *KeepLeasesRequest) Reset() {
 	*x = KeepLeasesRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[135]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9459,7 +9573,7 @@ func (x *KeepLeasesRequest) String() string {
 func (*KeepLeasesRequest) ProtoMessage() {}
 
 func (x *KeepLeasesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[135]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9472,7 +9586,7 @@ func (x *KeepLeasesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepLeasesRequest.ProtoReflect.Descriptor instead.
 func (*KeepLeasesRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{135}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *KeepLeasesRequest) GetRenewals() []*RenewRequest {
@@ -9493,7 +9607,7 @@ type KeepLeasesResponse struct {
 
 func (x *KeepLeasesResponse) Reset() {
 	*x = KeepLeasesResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[136]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9505,7 +9619,7 @@ func (x *KeepLeasesResponse) String() string {
 func (*KeepLeasesResponse) ProtoMessage() {}
 
 func (x *KeepLeasesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[136]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9518,7 +9632,7 @@ func (x *KeepLeasesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepLeasesResponse.ProtoReflect.Descriptor instead.
 func (*KeepLeasesResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{136}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *KeepLeasesResponse) GetResults() []*RenewResponse {
@@ -9541,7 +9655,7 @@ type PromiseRequest struct {
 
 func (x *PromiseRequest) Reset() {
 	*x = PromiseRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[137]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9553,7 +9667,7 @@ func (x *PromiseRequest) String() string {
 func (*PromiseRequest) ProtoMessage() {}
 
 func (x *PromiseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[137]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9566,7 +9680,7 @@ func (x *PromiseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromiseRequest.ProtoReflect.Descriptor instead.
 func (*PromiseRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{137}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *PromiseRequest) GetGroup() string {
@@ -9612,7 +9726,7 @@ type PromiseResponse struct {
 
 func (x *PromiseResponse) Reset() {
 	*x = PromiseResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[138]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9624,7 +9738,7 @@ func (x *PromiseResponse) String() string {
 func (*PromiseResponse) ProtoMessage() {}
 
 func (x *PromiseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[138]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9637,7 +9751,7 @@ func (x *PromiseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromiseResponse.ProtoReflect.Descriptor instead.
 func (*PromiseResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{138}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{140}
 }
 
 type AcquitRequest struct {
@@ -9650,7 +9764,7 @@ type AcquitRequest struct {
 
 func (x *AcquitRequest) Reset() {
 	*x = AcquitRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[139]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9662,7 +9776,7 @@ func (x *AcquitRequest) String() string {
 func (*AcquitRequest) ProtoMessage() {}
 
 func (x *AcquitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[139]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9675,7 +9789,7 @@ func (x *AcquitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcquitRequest.ProtoReflect.Descriptor instead.
 func (*AcquitRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{139}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *AcquitRequest) GetGroup() string {
@@ -9700,7 +9814,7 @@ type AcquitResponse struct {
 
 func (x *AcquitResponse) Reset() {
 	*x = AcquitResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[140]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9712,7 +9826,7 @@ func (x *AcquitResponse) String() string {
 func (*AcquitResponse) ProtoMessage() {}
 
 func (x *AcquitResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[140]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9725,7 +9839,7 @@ func (x *AcquitResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcquitResponse.ProtoReflect.Descriptor instead.
 func (*AcquitResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{140}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{142}
 }
 
 type BreakGlassRequest struct {
@@ -9741,7 +9855,7 @@ type BreakGlassRequest struct {
 
 func (x *BreakGlassRequest) Reset() {
 	*x = BreakGlassRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[141]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9753,7 +9867,7 @@ func (x *BreakGlassRequest) String() string {
 func (*BreakGlassRequest) ProtoMessage() {}
 
 func (x *BreakGlassRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[141]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9766,7 +9880,7 @@ func (x *BreakGlassRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BreakGlassRequest.ProtoReflect.Descriptor instead.
 func (*BreakGlassRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{141}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *BreakGlassRequest) GetGroup() string {
@@ -9817,7 +9931,7 @@ type BreakGlassResponse struct {
 
 func (x *BreakGlassResponse) Reset() {
 	*x = BreakGlassResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[142]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9829,7 +9943,7 @@ func (x *BreakGlassResponse) String() string {
 func (*BreakGlassResponse) ProtoMessage() {}
 
 func (x *BreakGlassResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[142]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9842,7 +9956,7 @@ func (x *BreakGlassResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BreakGlassResponse.ProtoReflect.Descriptor instead.
 func (*BreakGlassResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{142}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *BreakGlassResponse) GetResource() string {
@@ -9891,7 +10005,7 @@ type StandsRequest struct {
 
 func (x *StandsRequest) Reset() {
 	*x = StandsRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[143]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9903,7 +10017,7 @@ func (x *StandsRequest) String() string {
 func (*StandsRequest) ProtoMessage() {}
 
 func (x *StandsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[143]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9916,7 +10030,7 @@ func (x *StandsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandsRequest.ProtoReflect.Descriptor instead.
 func (*StandsRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{143}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *StandsRequest) GetGroup() string {
@@ -9950,7 +10064,7 @@ type StandsResponse struct {
 
 func (x *StandsResponse) Reset() {
 	*x = StandsResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[144]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9962,7 +10076,7 @@ func (x *StandsResponse) String() string {
 func (*StandsResponse) ProtoMessage() {}
 
 func (x *StandsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[144]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9975,7 +10089,7 @@ func (x *StandsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandsResponse.ProtoReflect.Descriptor instead.
 func (*StandsResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{144}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *StandsResponse) GetLeft() *durationpb.Duration {
@@ -9996,7 +10110,15 @@ var File_forestall_v1_forestall_proto protoreflect.FileDescriptor
 
 const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\n" +
-	"\x1cforestall/v1/forestall.proto\x12\fforestall.v1\x1a\x1bforestall/v1/forecast.proto\x1a\x1cforestall/v1/heartbeat.proto\x1a\x18forestall/v1/types.proto\x1a\x1bforestall/v1/watchdog.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"W\n" +
+	"\x1cforestall/v1/forestall.proto\x12\fforestall.v1\x1a\x1bforestall/v1/forecast.proto\x1a\x1cforestall/v1/heartbeat.proto\x1a\x18forestall/v1/types.proto\x1a\x1bforestall/v1/watchdog.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"?\n" +
+	"\x11CheckAgentRequest\x12*\n" +
+	"\x05peers\x18\x01 \x03(\v2\x14.forestall.v1.MemberR\x05peers\"\xd7\x01\n" +
+	"\x12CheckAgentResponse\x12S\n" +
+	"\vunreachable\x18\x01 \x03(\v21.forestall.v1.CheckAgentResponse.UnreachableEntryR\vunreachable\x12,\n" +
+	"\x12absent_allow_lists\x18\x02 \x03(\tR\x10absentAllowLists\x1a>\n" +
+	"\x10UnreachableEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"W\n" +
 	"\x13FetchHistoryRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x16\n" +
 	"\x06before\x18\x02 \x01(\x03R\x06before\x12\x12\n" +
@@ -10068,9 +10190,12 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x04etag\x18\x02 \x01(\x04R\x04etag\x12#\n" +
 	"\rvalidate_only\x18\x03 \x01(\bR\fvalidateOnly\x12\x1d\n" +
 	"\n" +
-	"request_id\x18\x04 \x01(\tR\trequestId\"W\n" +
+	"request_id\x18\x04 \x01(\tR\trequestId\"\x83\x01\n" +
 	"\x18ApplyEnvironmentResponse\x12;\n" +
-	"\venvironment\x18\x01 \x01(\v2\x19.forestall.v1.EnvironmentR\venvironment\"I\n" +
+	"\venvironment\x18\x01 \x01(\v2\x19.forestall.v1.EnvironmentR\venvironment\x12\x1e\n" +
+	"\achanged\x18\xc8\x06 \x01(\bH\x00R\achanged\x88\x01\x01B\n" +
+	"\n" +
+	"\b_changed\"I\n" +
 	"\x18DeleteEnvironmentRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1d\n" +
 	"\n" +
@@ -10102,7 +10227,7 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\rvalidate_only\x18\x03 \x01(\bR\fvalidateOnly\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x04 \x01(\tR\trequestId\x12\x16\n" +
-	"\x06strict\x18\x05 \x01(\bR\x06strict\"\xdc\x01\n" +
+	"\x06strict\x18\x05 \x01(\bR\x06strict\"\x88\x02\n" +
 	"\x12ApplyGroupResponse\x12)\n" +
 	"\x05group\x18\x01 \x01(\v2\x13.forestall.v1.GroupR\x05group\x12\x1e\n" +
 	"\n" +
@@ -10110,7 +10235,10 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"departures\x12*\n" +
 	"\x04plan\x18\x03 \x01(\v2\x16.forestall.v1.DecisionR\x04plan\x122\n" +
 	"\achanges\x18Z \x03(\v2\x18.forestall.v1.SpecChangeR\achanges\x12\x1b\n" +
-	"\bwarnings\x18\xa4\x03 \x03(\tR\bwarnings\"\xb9\x01\n" +
+	"\bwarnings\x18\xa4\x03 \x03(\tR\bwarnings\x12\x1e\n" +
+	"\achanged\x18\xc8\x06 \x01(\bH\x00R\achanged\x88\x01\x01B\n" +
+	"\n" +
+	"\b_changed\"\xb9\x01\n" +
 	"\x12DeleteGroupRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04etag\x18\x02 \x01(\x04R\x04etag\x12\x1d\n" +
@@ -10871,7 +10999,7 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x05Renew\x12\x1a.forestall.v1.RenewRequest\x1a\x1b.forestall.v1.RenewResponse\x12S\n" +
 	"\n" +
 	"KeepLeases\x12\x1f.forestall.v1.KeepLeasesRequest\x1a .forestall.v1.KeepLeasesResponse(\x010\x01\x12U\n" +
-	"\fFetchHistory\x12!.forestall.v1.FetchHistoryRequest\x1a\".forestall.v1.FetchHistoryResponse2\x9c\x05\n" +
+	"\fFetchHistory\x12!.forestall.v1.FetchHistoryRequest\x1a\".forestall.v1.FetchHistoryResponse2\xed\x05\n" +
 	"\tAgentPeer\x12F\n" +
 	"\aPromise\x12\x1c.forestall.v1.PromiseRequest\x1a\x1d.forestall.v1.PromiseResponse\x12C\n" +
 	"\x06Acquit\x12\x1b.forestall.v1.AcquitRequest\x1a\x1c.forestall.v1.AcquitResponse\x12C\n" +
@@ -10882,7 +11010,9 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x0fReleaseWatchdog\x12$.forestall.v1.ReleaseWatchdogRequest\x1a%.forestall.v1.ReleaseWatchdogResponse\x12O\n" +
 	"\n" +
 	"GetMetrics\x12\x1f.forestall.v1.GetMetricsRequest\x1a .forestall.v1.GetMetricsResponse\x12^\n" +
-	"\x0fGetGroupHistory\x12$.forestall.v1.GetGroupHistoryRequest\x1a%.forestall.v1.GetGroupHistoryResponseB0Z.github.com/forestall/forestall/api/forestallpbb\x06proto3"
+	"\x0fGetGroupHistory\x12$.forestall.v1.GetGroupHistoryRequest\x1a%.forestall.v1.GetGroupHistoryResponse\x12O\n" +
+	"\n" +
+	"CheckAgent\x12\x1f.forestall.v1.CheckAgentRequest\x1a .forestall.v1.CheckAgentResponseB0Z.github.com/forestall/forestall/api/forestallpbb\x06proto3"
 
 var (
 	file_forestall_v1_forestall_proto_rawDescOnce sync.Once
@@ -10897,480 +11027,487 @@ func file_forestall_v1_forestall_proto_rawDescGZIP() []byte {
 }
 
 var file_forestall_v1_forestall_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_forestall_v1_forestall_proto_msgTypes = make([]protoimpl.MessageInfo, 151)
+var file_forestall_v1_forestall_proto_msgTypes = make([]protoimpl.MessageInfo, 154)
 var file_forestall_v1_forestall_proto_goTypes = []any{
 	(Disposition)(0),                    // 0: forestall.v1.Disposition
-	(*FetchHistoryRequest)(nil),         // 1: forestall.v1.FetchHistoryRequest
-	(*FetchHistoryResponse)(nil),        // 2: forestall.v1.FetchHistoryResponse
-	(*GetGroupHistoryRequest)(nil),      // 3: forestall.v1.GetGroupHistoryRequest
-	(*GetGroupHistoryResponse)(nil),     // 4: forestall.v1.GetGroupHistoryResponse
-	(*GetMetricsRequest)(nil),           // 5: forestall.v1.GetMetricsRequest
-	(*GetMetricsResponse)(nil),          // 6: forestall.v1.GetMetricsResponse
-	(*GetReplicationRequest)(nil),       // 7: forestall.v1.GetReplicationRequest
-	(*GetReplicationResponse)(nil),      // 8: forestall.v1.GetReplicationResponse
-	(*GetStatusRequest)(nil),            // 9: forestall.v1.GetStatusRequest
-	(*GetStatusResponse)(nil),           // 10: forestall.v1.GetStatusResponse
-	(*GroupsInState)(nil),               // 11: forestall.v1.GroupsInState
-	(*ListEnvironmentsRequest)(nil),     // 12: forestall.v1.ListEnvironmentsRequest
-	(*ListEnvironmentsResponse)(nil),    // 13: forestall.v1.ListEnvironmentsResponse
-	(*ApplyEnvironmentRequest)(nil),     // 14: forestall.v1.ApplyEnvironmentRequest
-	(*ApplyEnvironmentResponse)(nil),    // 15: forestall.v1.ApplyEnvironmentResponse
-	(*DeleteEnvironmentRequest)(nil),    // 16: forestall.v1.DeleteEnvironmentRequest
-	(*DeleteEnvironmentResponse)(nil),   // 17: forestall.v1.DeleteEnvironmentResponse
-	(*ListGroupsRequest)(nil),           // 18: forestall.v1.ListGroupsRequest
-	(*ListGroupsResponse)(nil),          // 19: forestall.v1.ListGroupsResponse
-	(*GetGroupRequest)(nil),             // 20: forestall.v1.GetGroupRequest
-	(*GetGroupResponse)(nil),            // 21: forestall.v1.GetGroupResponse
-	(*ApplyGroupRequest)(nil),           // 22: forestall.v1.ApplyGroupRequest
-	(*ApplyGroupResponse)(nil),          // 23: forestall.v1.ApplyGroupResponse
-	(*DeleteGroupRequest)(nil),          // 24: forestall.v1.DeleteGroupRequest
-	(*DeleteGroupResponse)(nil),         // 25: forestall.v1.DeleteGroupResponse
-	(*StartOperationRequest)(nil),       // 26: forestall.v1.StartOperationRequest
-	(*StartOperationResponse)(nil),      // 27: forestall.v1.StartOperationResponse
-	(*ListOperationsRequest)(nil),       // 28: forestall.v1.ListOperationsRequest
-	(*ListOperationsResponse)(nil),      // 29: forestall.v1.ListOperationsResponse
-	(*GetOperationRequest)(nil),         // 30: forestall.v1.GetOperationRequest
-	(*GetOperationResponse)(nil),        // 31: forestall.v1.GetOperationResponse
-	(*ApproveOperationRequest)(nil),     // 32: forestall.v1.ApproveOperationRequest
-	(*ApproveOperationResponse)(nil),    // 33: forestall.v1.ApproveOperationResponse
-	(*PauseOperationRequest)(nil),       // 34: forestall.v1.PauseOperationRequest
-	(*PauseOperationResponse)(nil),      // 35: forestall.v1.PauseOperationResponse
-	(*CancelOperationRequest)(nil),      // 36: forestall.v1.CancelOperationRequest
-	(*CancelOperationResponse)(nil),     // 37: forestall.v1.CancelOperationResponse
-	(*MarkOutcomeRequest)(nil),          // 38: forestall.v1.MarkOutcomeRequest
-	(*MarkOutcomeResponse)(nil),         // 39: forestall.v1.MarkOutcomeResponse
-	(*ListModelsRequest)(nil),           // 40: forestall.v1.ListModelsRequest
-	(*ListModelsResponse)(nil),          // 41: forestall.v1.ListModelsResponse
-	(*GetModelRequest)(nil),             // 42: forestall.v1.GetModelRequest
-	(*GetModelResponse)(nil),            // 43: forestall.v1.GetModelResponse
-	(*AddModelRequest)(nil),             // 44: forestall.v1.AddModelRequest
-	(*AddModelResponse)(nil),            // 45: forestall.v1.AddModelResponse
-	(*PromoteModelRequest)(nil),         // 46: forestall.v1.PromoteModelRequest
-	(*PromoteModelResponse)(nil),        // 47: forestall.v1.PromoteModelResponse
-	(*DemoteModelRequest)(nil),          // 48: forestall.v1.DemoteModelRequest
-	(*DemoteModelResponse)(nil),         // 49: forestall.v1.DemoteModelResponse
-	(*ListResourcesRequest)(nil),        // 50: forestall.v1.ListResourcesRequest
-	(*ListResourcesResponse)(nil),       // 51: forestall.v1.ListResourcesResponse
-	(*GetResourceRequest)(nil),          // 52: forestall.v1.GetResourceRequest
-	(*GetResourceResponse)(nil),         // 53: forestall.v1.GetResourceResponse
-	(*ListNodesRequest)(nil),            // 54: forestall.v1.ListNodesRequest
-	(*ListNodesResponse)(nil),           // 55: forestall.v1.ListNodesResponse
-	(*GetNodeRequest)(nil),              // 56: forestall.v1.GetNodeRequest
-	(*GetNodeResponse)(nil),             // 57: forestall.v1.GetNodeResponse
-	(*RemoveNodeRequest)(nil),           // 58: forestall.v1.RemoveNodeRequest
-	(*RemoveNodeResponse)(nil),          // 59: forestall.v1.RemoveNodeResponse
-	(*PowerOnNodeRequest)(nil),          // 60: forestall.v1.PowerOnNodeRequest
-	(*PowerOnNodeResponse)(nil),         // 61: forestall.v1.PowerOnNodeResponse
-	(*DiscardKeptFilesRequest)(nil),     // 62: forestall.v1.DiscardKeptFilesRequest
-	(*DiscardKeptFilesResponse)(nil),    // 63: forestall.v1.DiscardKeptFilesResponse
-	(*ListServersRequest)(nil),          // 64: forestall.v1.ListServersRequest
-	(*ListServersResponse)(nil),         // 65: forestall.v1.ListServersResponse
-	(*RemoveServerRequest)(nil),         // 66: forestall.v1.RemoveServerRequest
-	(*RemoveServerResponse)(nil),        // 67: forestall.v1.RemoveServerResponse
-	(*TransferLeadershipRequest)(nil),   // 68: forestall.v1.TransferLeadershipRequest
-	(*TransferLeadershipResponse)(nil),  // 69: forestall.v1.TransferLeadershipResponse
-	(*RaiseFeatureVersionRequest)(nil),  // 70: forestall.v1.RaiseFeatureVersionRequest
-	(*RaiseFeatureVersionResponse)(nil), // 71: forestall.v1.RaiseFeatureVersionResponse
-	(*PlanRequest)(nil),                 // 72: forestall.v1.PlanRequest
-	(*PlanResponse)(nil),                // 73: forestall.v1.PlanResponse
-	(*ExplainRequest)(nil),              // 74: forestall.v1.ExplainRequest
-	(*ExplainResponse)(nil),             // 75: forestall.v1.ExplainResponse
-	(*ListDecisionsRequest)(nil),        // 76: forestall.v1.ListDecisionsRequest
-	(*ListDecisionsResponse)(nil),       // 77: forestall.v1.ListDecisionsResponse
-	(*ListHoldsRequest)(nil),            // 78: forestall.v1.ListHoldsRequest
-	(*ListHoldsResponse)(nil),           // 79: forestall.v1.ListHoldsResponse
-	(*SetHoldRequest)(nil),              // 80: forestall.v1.SetHoldRequest
-	(*SetHoldResponse)(nil),             // 81: forestall.v1.SetHoldResponse
-	(*LiftHoldRequest)(nil),             // 82: forestall.v1.LiftHoldRequest
-	(*LiftHoldResponse)(nil),            // 83: forestall.v1.LiftHoldResponse
-	(*ClearStormRequest)(nil),           // 84: forestall.v1.ClearStormRequest
-	(*ClearStormResponse)(nil),          // 85: forestall.v1.ClearStormResponse
-	(*CreateTokenRequest)(nil),          // 86: forestall.v1.CreateTokenRequest
-	(*CreateTokenResponse)(nil),         // 87: forestall.v1.CreateTokenResponse
-	(*ListTokensRequest)(nil),           // 88: forestall.v1.ListTokensRequest
-	(*ListTokensResponse)(nil),          // 89: forestall.v1.ListTokensResponse
-	(*RevokeTokenRequest)(nil),          // 90: forestall.v1.RevokeTokenRequest
-	(*RevokeTokenResponse)(nil),         // 91: forestall.v1.RevokeTokenResponse
-	(*SaveSnapshotRequest)(nil),         // 92: forestall.v1.SaveSnapshotRequest
-	(*SaveSnapshotResponse)(nil),        // 93: forestall.v1.SaveSnapshotResponse
-	(*StageSnapshotRequest)(nil),        // 94: forestall.v1.StageSnapshotRequest
-	(*StageSnapshotResponse)(nil),       // 95: forestall.v1.StageSnapshotResponse
-	(*RestoreSnapshotRequest)(nil),      // 96: forestall.v1.RestoreSnapshotRequest
-	(*RestoreSnapshotResponse)(nil),     // 97: forestall.v1.RestoreSnapshotResponse
-	(*Snapshot)(nil),                    // 98: forestall.v1.Snapshot
-	(*SnapshotGroup)(nil),               // 99: forestall.v1.SnapshotGroup
-	(*AcceptGroupRequest)(nil),          // 100: forestall.v1.AcceptGroupRequest
-	(*AcceptGroupResponse)(nil),         // 101: forestall.v1.AcceptGroupResponse
-	(*Finding)(nil),                     // 102: forestall.v1.Finding
-	(*WaiveNodeRequest)(nil),            // 103: forestall.v1.WaiveNodeRequest
-	(*WaiveNodeResponse)(nil),           // 104: forestall.v1.WaiveNodeResponse
-	(*ListEventsRequest)(nil),           // 105: forestall.v1.ListEventsRequest
-	(*ListEventsResponse)(nil),          // 106: forestall.v1.ListEventsResponse
-	(*WatchRequest)(nil),                // 107: forestall.v1.WatchRequest
-	(*WatchResponse)(nil),               // 108: forestall.v1.WatchResponse
-	(*EnrollRequest)(nil),               // 109: forestall.v1.EnrollRequest
-	(*EnrollResponse)(nil),              // 110: forestall.v1.EnrollResponse
-	(*ConnectRequest)(nil),              // 111: forestall.v1.ConnectRequest
-	(*Hello)(nil),                       // 112: forestall.v1.Hello
-	(*Holding)(nil),                     // 113: forestall.v1.Holding
-	(*Report)(nil),                      // 114: forestall.v1.Report
-	(*FailedCheck)(nil),                 // 115: forestall.v1.FailedCheck
-	(*TaskUpdate)(nil),                  // 116: forestall.v1.TaskUpdate
-	(*TakeoverFindings)(nil),            // 117: forestall.v1.TakeoverFindings
-	(*VMPaths)(nil),                     // 118: forestall.v1.VMPaths
-	(*ConnectResponse)(nil),             // 119: forestall.v1.ConnectResponse
-	(*Assignment)(nil),                  // 120: forestall.v1.Assignment
-	(*AvoidedEndpoint)(nil),             // 121: forestall.v1.AvoidedEndpoint
-	(*Member)(nil),                      // 122: forestall.v1.Member
-	(*DatabaseCopy)(nil),                // 123: forestall.v1.DatabaseCopy
-	(*AssignedResource)(nil),            // 124: forestall.v1.AssignedResource
-	(*Task)(nil),                        // 125: forestall.v1.Task
-	(*ReportAck)(nil),                   // 126: forestall.v1.ReportAck
-	(*Diversion)(nil),                   // 127: forestall.v1.Diversion
-	(*HandOver)(nil),                    // 128: forestall.v1.HandOver
-	(*ValidEpochs)(nil),                 // 129: forestall.v1.ValidEpochs
-	(*ValidEpoch)(nil),                  // 130: forestall.v1.ValidEpoch
-	(*NearShares)(nil),                  // 131: forestall.v1.NearShares
-	(*EndpointScore)(nil),               // 132: forestall.v1.EndpointScore
-	(*Redirect)(nil),                    // 133: forestall.v1.Redirect
-	(*RenewRequest)(nil),                // 134: forestall.v1.RenewRequest
-	(*RenewResponse)(nil),               // 135: forestall.v1.RenewResponse
-	(*KeepLeasesRequest)(nil),           // 136: forestall.v1.KeepLeasesRequest
-	(*KeepLeasesResponse)(nil),          // 137: forestall.v1.KeepLeasesResponse
-	(*PromiseRequest)(nil),              // 138: forestall.v1.PromiseRequest
-	(*PromiseResponse)(nil),             // 139: forestall.v1.PromiseResponse
-	(*AcquitRequest)(nil),               // 140: forestall.v1.AcquitRequest
-	(*AcquitResponse)(nil),              // 141: forestall.v1.AcquitResponse
-	(*BreakGlassRequest)(nil),           // 142: forestall.v1.BreakGlassRequest
-	(*BreakGlassResponse)(nil),          // 143: forestall.v1.BreakGlassResponse
-	(*StandsRequest)(nil),               // 144: forestall.v1.StandsRequest
-	(*StandsResponse)(nil),              // 145: forestall.v1.StandsResponse
-	nil,                                 // 146: forestall.v1.StartOperationRequest.WeightsEntry
-	nil,                                 // 147: forestall.v1.Hello.EpochsEntry
-	nil,                                 // 148: forestall.v1.Hello.LabelsEntry
-	nil,                                 // 149: forestall.v1.Hello.LeasesEntry
-	nil,                                 // 150: forestall.v1.Report.RequestRatesEntry
-	nil,                                 // 151: forestall.v1.NearShares.SharesEntry
-	(*Observed)(nil),                    // 152: forestall.v1.Observed
-	(*durationpb.Duration)(nil),         // 153: google.protobuf.Duration
-	(*Hold)(nil),                        // 154: forestall.v1.Hold
-	(*Storm)(nil),                       // 155: forestall.v1.Storm
-	(*Server)(nil),                      // 156: forestall.v1.Server
-	(*timestamppb.Timestamp)(nil),       // 157: google.protobuf.Timestamp
-	(*Alert)(nil),                       // 158: forestall.v1.Alert
-	(*Environment)(nil),                 // 159: forestall.v1.Environment
-	(*Group)(nil),                       // 160: forestall.v1.Group
-	(*Decision)(nil),                    // 161: forestall.v1.Decision
-	(*Operation)(nil),                   // 162: forestall.v1.Operation
-	(*NeedlessMoves)(nil),               // 163: forestall.v1.NeedlessMoves
-	(*GroupSpec)(nil),                   // 164: forestall.v1.GroupSpec
-	(*SpecChange)(nil),                  // 165: forestall.v1.SpecChange
-	(*Resource)(nil),                    // 166: forestall.v1.Resource
-	(*RolloutSpec)(nil),                 // 167: forestall.v1.RolloutSpec
-	(*RestoreTarget)(nil),               // 168: forestall.v1.RestoreTarget
-	(*Outcome)(nil),                     // 169: forestall.v1.Outcome
-	(*Model)(nil),                       // 170: forestall.v1.Model
-	(*Alarm)(nil),                       // 171: forestall.v1.Alarm
-	(*FailureScore)(nil),                // 172: forestall.v1.FailureScore
-	(*Evidence)(nil),                    // 173: forestall.v1.Evidence
-	(*WatchedSeries)(nil),               // 174: forestall.v1.WatchedSeries
-	(*Node)(nil),                        // 175: forestall.v1.Node
-	(*KeptFiles)(nil),                   // 176: forestall.v1.KeptFiles
-	(*LostWeight)(nil),                  // 177: forestall.v1.LostWeight
-	(*NearWork)(nil),                    // 178: forestall.v1.NearWork
-	(*Protection)(nil),                  // 179: forestall.v1.Protection
-	(*JoinToken)(nil),                   // 180: forestall.v1.JoinToken
-	(*Event)(nil),                       // 181: forestall.v1.Event
-	(*RouterStatus)(nil),                // 182: forestall.v1.RouterStatus
-	(*HostReport)(nil),                  // 183: forestall.v1.HostReport
-	(*ForecastReport)(nil),              // 184: forestall.v1.ForecastReport
-	(*NodeUsage)(nil),                   // 185: forestall.v1.NodeUsage
-	(*Heartbeat)(nil),                   // 186: forestall.v1.Heartbeat
-	(*RouteSummary)(nil),                // 187: forestall.v1.RouteSummary
-	(*KeptReport)(nil),                  // 188: forestall.v1.KeptReport
-	(*CertificateReport)(nil),           // 189: forestall.v1.CertificateReport
-	(*Position)(nil),                    // 190: forestall.v1.Position
-	(*Route)(nil),                       // 191: forestall.v1.Route
-	(*Synchrony)(nil),                   // 192: forestall.v1.Synchrony
-	(*VMTask)(nil),                      // 193: forestall.v1.VMTask
-	(*ForecastAdjustments)(nil),         // 194: forestall.v1.ForecastAdjustments
-	(*WatchdogRequest)(nil),             // 195: forestall.v1.WatchdogRequest
-	(*WatchdogResponse)(nil),            // 196: forestall.v1.WatchdogResponse
-	(*ReleaseWatchdogRequest)(nil),      // 197: forestall.v1.ReleaseWatchdogRequest
-	(*ReleaseWatchdogResponse)(nil),     // 198: forestall.v1.ReleaseWatchdogResponse
+	(*CheckAgentRequest)(nil),           // 1: forestall.v1.CheckAgentRequest
+	(*CheckAgentResponse)(nil),          // 2: forestall.v1.CheckAgentResponse
+	(*FetchHistoryRequest)(nil),         // 3: forestall.v1.FetchHistoryRequest
+	(*FetchHistoryResponse)(nil),        // 4: forestall.v1.FetchHistoryResponse
+	(*GetGroupHistoryRequest)(nil),      // 5: forestall.v1.GetGroupHistoryRequest
+	(*GetGroupHistoryResponse)(nil),     // 6: forestall.v1.GetGroupHistoryResponse
+	(*GetMetricsRequest)(nil),           // 7: forestall.v1.GetMetricsRequest
+	(*GetMetricsResponse)(nil),          // 8: forestall.v1.GetMetricsResponse
+	(*GetReplicationRequest)(nil),       // 9: forestall.v1.GetReplicationRequest
+	(*GetReplicationResponse)(nil),      // 10: forestall.v1.GetReplicationResponse
+	(*GetStatusRequest)(nil),            // 11: forestall.v1.GetStatusRequest
+	(*GetStatusResponse)(nil),           // 12: forestall.v1.GetStatusResponse
+	(*GroupsInState)(nil),               // 13: forestall.v1.GroupsInState
+	(*ListEnvironmentsRequest)(nil),     // 14: forestall.v1.ListEnvironmentsRequest
+	(*ListEnvironmentsResponse)(nil),    // 15: forestall.v1.ListEnvironmentsResponse
+	(*ApplyEnvironmentRequest)(nil),     // 16: forestall.v1.ApplyEnvironmentRequest
+	(*ApplyEnvironmentResponse)(nil),    // 17: forestall.v1.ApplyEnvironmentResponse
+	(*DeleteEnvironmentRequest)(nil),    // 18: forestall.v1.DeleteEnvironmentRequest
+	(*DeleteEnvironmentResponse)(nil),   // 19: forestall.v1.DeleteEnvironmentResponse
+	(*ListGroupsRequest)(nil),           // 20: forestall.v1.ListGroupsRequest
+	(*ListGroupsResponse)(nil),          // 21: forestall.v1.ListGroupsResponse
+	(*GetGroupRequest)(nil),             // 22: forestall.v1.GetGroupRequest
+	(*GetGroupResponse)(nil),            // 23: forestall.v1.GetGroupResponse
+	(*ApplyGroupRequest)(nil),           // 24: forestall.v1.ApplyGroupRequest
+	(*ApplyGroupResponse)(nil),          // 25: forestall.v1.ApplyGroupResponse
+	(*DeleteGroupRequest)(nil),          // 26: forestall.v1.DeleteGroupRequest
+	(*DeleteGroupResponse)(nil),         // 27: forestall.v1.DeleteGroupResponse
+	(*StartOperationRequest)(nil),       // 28: forestall.v1.StartOperationRequest
+	(*StartOperationResponse)(nil),      // 29: forestall.v1.StartOperationResponse
+	(*ListOperationsRequest)(nil),       // 30: forestall.v1.ListOperationsRequest
+	(*ListOperationsResponse)(nil),      // 31: forestall.v1.ListOperationsResponse
+	(*GetOperationRequest)(nil),         // 32: forestall.v1.GetOperationRequest
+	(*GetOperationResponse)(nil),        // 33: forestall.v1.GetOperationResponse
+	(*ApproveOperationRequest)(nil),     // 34: forestall.v1.ApproveOperationRequest
+	(*ApproveOperationResponse)(nil),    // 35: forestall.v1.ApproveOperationResponse
+	(*PauseOperationRequest)(nil),       // 36: forestall.v1.PauseOperationRequest
+	(*PauseOperationResponse)(nil),      // 37: forestall.v1.PauseOperationResponse
+	(*CancelOperationRequest)(nil),      // 38: forestall.v1.CancelOperationRequest
+	(*CancelOperationResponse)(nil),     // 39: forestall.v1.CancelOperationResponse
+	(*MarkOutcomeRequest)(nil),          // 40: forestall.v1.MarkOutcomeRequest
+	(*MarkOutcomeResponse)(nil),         // 41: forestall.v1.MarkOutcomeResponse
+	(*ListModelsRequest)(nil),           // 42: forestall.v1.ListModelsRequest
+	(*ListModelsResponse)(nil),          // 43: forestall.v1.ListModelsResponse
+	(*GetModelRequest)(nil),             // 44: forestall.v1.GetModelRequest
+	(*GetModelResponse)(nil),            // 45: forestall.v1.GetModelResponse
+	(*AddModelRequest)(nil),             // 46: forestall.v1.AddModelRequest
+	(*AddModelResponse)(nil),            // 47: forestall.v1.AddModelResponse
+	(*PromoteModelRequest)(nil),         // 48: forestall.v1.PromoteModelRequest
+	(*PromoteModelResponse)(nil),        // 49: forestall.v1.PromoteModelResponse
+	(*DemoteModelRequest)(nil),          // 50: forestall.v1.DemoteModelRequest
+	(*DemoteModelResponse)(nil),         // 51: forestall.v1.DemoteModelResponse
+	(*ListResourcesRequest)(nil),        // 52: forestall.v1.ListResourcesRequest
+	(*ListResourcesResponse)(nil),       // 53: forestall.v1.ListResourcesResponse
+	(*GetResourceRequest)(nil),          // 54: forestall.v1.GetResourceRequest
+	(*GetResourceResponse)(nil),         // 55: forestall.v1.GetResourceResponse
+	(*ListNodesRequest)(nil),            // 56: forestall.v1.ListNodesRequest
+	(*ListNodesResponse)(nil),           // 57: forestall.v1.ListNodesResponse
+	(*GetNodeRequest)(nil),              // 58: forestall.v1.GetNodeRequest
+	(*GetNodeResponse)(nil),             // 59: forestall.v1.GetNodeResponse
+	(*RemoveNodeRequest)(nil),           // 60: forestall.v1.RemoveNodeRequest
+	(*RemoveNodeResponse)(nil),          // 61: forestall.v1.RemoveNodeResponse
+	(*PowerOnNodeRequest)(nil),          // 62: forestall.v1.PowerOnNodeRequest
+	(*PowerOnNodeResponse)(nil),         // 63: forestall.v1.PowerOnNodeResponse
+	(*DiscardKeptFilesRequest)(nil),     // 64: forestall.v1.DiscardKeptFilesRequest
+	(*DiscardKeptFilesResponse)(nil),    // 65: forestall.v1.DiscardKeptFilesResponse
+	(*ListServersRequest)(nil),          // 66: forestall.v1.ListServersRequest
+	(*ListServersResponse)(nil),         // 67: forestall.v1.ListServersResponse
+	(*RemoveServerRequest)(nil),         // 68: forestall.v1.RemoveServerRequest
+	(*RemoveServerResponse)(nil),        // 69: forestall.v1.RemoveServerResponse
+	(*TransferLeadershipRequest)(nil),   // 70: forestall.v1.TransferLeadershipRequest
+	(*TransferLeadershipResponse)(nil),  // 71: forestall.v1.TransferLeadershipResponse
+	(*RaiseFeatureVersionRequest)(nil),  // 72: forestall.v1.RaiseFeatureVersionRequest
+	(*RaiseFeatureVersionResponse)(nil), // 73: forestall.v1.RaiseFeatureVersionResponse
+	(*PlanRequest)(nil),                 // 74: forestall.v1.PlanRequest
+	(*PlanResponse)(nil),                // 75: forestall.v1.PlanResponse
+	(*ExplainRequest)(nil),              // 76: forestall.v1.ExplainRequest
+	(*ExplainResponse)(nil),             // 77: forestall.v1.ExplainResponse
+	(*ListDecisionsRequest)(nil),        // 78: forestall.v1.ListDecisionsRequest
+	(*ListDecisionsResponse)(nil),       // 79: forestall.v1.ListDecisionsResponse
+	(*ListHoldsRequest)(nil),            // 80: forestall.v1.ListHoldsRequest
+	(*ListHoldsResponse)(nil),           // 81: forestall.v1.ListHoldsResponse
+	(*SetHoldRequest)(nil),              // 82: forestall.v1.SetHoldRequest
+	(*SetHoldResponse)(nil),             // 83: forestall.v1.SetHoldResponse
+	(*LiftHoldRequest)(nil),             // 84: forestall.v1.LiftHoldRequest
+	(*LiftHoldResponse)(nil),            // 85: forestall.v1.LiftHoldResponse
+	(*ClearStormRequest)(nil),           // 86: forestall.v1.ClearStormRequest
+	(*ClearStormResponse)(nil),          // 87: forestall.v1.ClearStormResponse
+	(*CreateTokenRequest)(nil),          // 88: forestall.v1.CreateTokenRequest
+	(*CreateTokenResponse)(nil),         // 89: forestall.v1.CreateTokenResponse
+	(*ListTokensRequest)(nil),           // 90: forestall.v1.ListTokensRequest
+	(*ListTokensResponse)(nil),          // 91: forestall.v1.ListTokensResponse
+	(*RevokeTokenRequest)(nil),          // 92: forestall.v1.RevokeTokenRequest
+	(*RevokeTokenResponse)(nil),         // 93: forestall.v1.RevokeTokenResponse
+	(*SaveSnapshotRequest)(nil),         // 94: forestall.v1.SaveSnapshotRequest
+	(*SaveSnapshotResponse)(nil),        // 95: forestall.v1.SaveSnapshotResponse
+	(*StageSnapshotRequest)(nil),        // 96: forestall.v1.StageSnapshotRequest
+	(*StageSnapshotResponse)(nil),       // 97: forestall.v1.StageSnapshotResponse
+	(*RestoreSnapshotRequest)(nil),      // 98: forestall.v1.RestoreSnapshotRequest
+	(*RestoreSnapshotResponse)(nil),     // 99: forestall.v1.RestoreSnapshotResponse
+	(*Snapshot)(nil),                    // 100: forestall.v1.Snapshot
+	(*SnapshotGroup)(nil),               // 101: forestall.v1.SnapshotGroup
+	(*AcceptGroupRequest)(nil),          // 102: forestall.v1.AcceptGroupRequest
+	(*AcceptGroupResponse)(nil),         // 103: forestall.v1.AcceptGroupResponse
+	(*Finding)(nil),                     // 104: forestall.v1.Finding
+	(*WaiveNodeRequest)(nil),            // 105: forestall.v1.WaiveNodeRequest
+	(*WaiveNodeResponse)(nil),           // 106: forestall.v1.WaiveNodeResponse
+	(*ListEventsRequest)(nil),           // 107: forestall.v1.ListEventsRequest
+	(*ListEventsResponse)(nil),          // 108: forestall.v1.ListEventsResponse
+	(*WatchRequest)(nil),                // 109: forestall.v1.WatchRequest
+	(*WatchResponse)(nil),               // 110: forestall.v1.WatchResponse
+	(*EnrollRequest)(nil),               // 111: forestall.v1.EnrollRequest
+	(*EnrollResponse)(nil),              // 112: forestall.v1.EnrollResponse
+	(*ConnectRequest)(nil),              // 113: forestall.v1.ConnectRequest
+	(*Hello)(nil),                       // 114: forestall.v1.Hello
+	(*Holding)(nil),                     // 115: forestall.v1.Holding
+	(*Report)(nil),                      // 116: forestall.v1.Report
+	(*FailedCheck)(nil),                 // 117: forestall.v1.FailedCheck
+	(*TaskUpdate)(nil),                  // 118: forestall.v1.TaskUpdate
+	(*TakeoverFindings)(nil),            // 119: forestall.v1.TakeoverFindings
+	(*VMPaths)(nil),                     // 120: forestall.v1.VMPaths
+	(*ConnectResponse)(nil),             // 121: forestall.v1.ConnectResponse
+	(*Assignment)(nil),                  // 122: forestall.v1.Assignment
+	(*AvoidedEndpoint)(nil),             // 123: forestall.v1.AvoidedEndpoint
+	(*Member)(nil),                      // 124: forestall.v1.Member
+	(*DatabaseCopy)(nil),                // 125: forestall.v1.DatabaseCopy
+	(*AssignedResource)(nil),            // 126: forestall.v1.AssignedResource
+	(*Task)(nil),                        // 127: forestall.v1.Task
+	(*ReportAck)(nil),                   // 128: forestall.v1.ReportAck
+	(*Diversion)(nil),                   // 129: forestall.v1.Diversion
+	(*HandOver)(nil),                    // 130: forestall.v1.HandOver
+	(*ValidEpochs)(nil),                 // 131: forestall.v1.ValidEpochs
+	(*ValidEpoch)(nil),                  // 132: forestall.v1.ValidEpoch
+	(*NearShares)(nil),                  // 133: forestall.v1.NearShares
+	(*EndpointScore)(nil),               // 134: forestall.v1.EndpointScore
+	(*Redirect)(nil),                    // 135: forestall.v1.Redirect
+	(*RenewRequest)(nil),                // 136: forestall.v1.RenewRequest
+	(*RenewResponse)(nil),               // 137: forestall.v1.RenewResponse
+	(*KeepLeasesRequest)(nil),           // 138: forestall.v1.KeepLeasesRequest
+	(*KeepLeasesResponse)(nil),          // 139: forestall.v1.KeepLeasesResponse
+	(*PromiseRequest)(nil),              // 140: forestall.v1.PromiseRequest
+	(*PromiseResponse)(nil),             // 141: forestall.v1.PromiseResponse
+	(*AcquitRequest)(nil),               // 142: forestall.v1.AcquitRequest
+	(*AcquitResponse)(nil),              // 143: forestall.v1.AcquitResponse
+	(*BreakGlassRequest)(nil),           // 144: forestall.v1.BreakGlassRequest
+	(*BreakGlassResponse)(nil),          // 145: forestall.v1.BreakGlassResponse
+	(*StandsRequest)(nil),               // 146: forestall.v1.StandsRequest
+	(*StandsResponse)(nil),              // 147: forestall.v1.StandsResponse
+	nil,                                 // 148: forestall.v1.CheckAgentResponse.UnreachableEntry
+	nil,                                 // 149: forestall.v1.StartOperationRequest.WeightsEntry
+	nil,                                 // 150: forestall.v1.Hello.EpochsEntry
+	nil,                                 // 151: forestall.v1.Hello.LabelsEntry
+	nil,                                 // 152: forestall.v1.Hello.LeasesEntry
+	nil,                                 // 153: forestall.v1.Report.RequestRatesEntry
+	nil,                                 // 154: forestall.v1.NearShares.SharesEntry
+	(*Observed)(nil),                    // 155: forestall.v1.Observed
+	(*durationpb.Duration)(nil),         // 156: google.protobuf.Duration
+	(*Hold)(nil),                        // 157: forestall.v1.Hold
+	(*Storm)(nil),                       // 158: forestall.v1.Storm
+	(*Server)(nil),                      // 159: forestall.v1.Server
+	(*timestamppb.Timestamp)(nil),       // 160: google.protobuf.Timestamp
+	(*Alert)(nil),                       // 161: forestall.v1.Alert
+	(*Environment)(nil),                 // 162: forestall.v1.Environment
+	(*Group)(nil),                       // 163: forestall.v1.Group
+	(*Decision)(nil),                    // 164: forestall.v1.Decision
+	(*Operation)(nil),                   // 165: forestall.v1.Operation
+	(*NeedlessMoves)(nil),               // 166: forestall.v1.NeedlessMoves
+	(*GroupSpec)(nil),                   // 167: forestall.v1.GroupSpec
+	(*SpecChange)(nil),                  // 168: forestall.v1.SpecChange
+	(*Resource)(nil),                    // 169: forestall.v1.Resource
+	(*RolloutSpec)(nil),                 // 170: forestall.v1.RolloutSpec
+	(*RestoreTarget)(nil),               // 171: forestall.v1.RestoreTarget
+	(*Outcome)(nil),                     // 172: forestall.v1.Outcome
+	(*Model)(nil),                       // 173: forestall.v1.Model
+	(*Alarm)(nil),                       // 174: forestall.v1.Alarm
+	(*FailureScore)(nil),                // 175: forestall.v1.FailureScore
+	(*Evidence)(nil),                    // 176: forestall.v1.Evidence
+	(*WatchedSeries)(nil),               // 177: forestall.v1.WatchedSeries
+	(*Node)(nil),                        // 178: forestall.v1.Node
+	(*KeptFiles)(nil),                   // 179: forestall.v1.KeptFiles
+	(*LostWeight)(nil),                  // 180: forestall.v1.LostWeight
+	(*NearWork)(nil),                    // 181: forestall.v1.NearWork
+	(*Protection)(nil),                  // 182: forestall.v1.Protection
+	(*JoinToken)(nil),                   // 183: forestall.v1.JoinToken
+	(*Event)(nil),                       // 184: forestall.v1.Event
+	(*RouterStatus)(nil),                // 185: forestall.v1.RouterStatus
+	(*HostReport)(nil),                  // 186: forestall.v1.HostReport
+	(*ForecastReport)(nil),              // 187: forestall.v1.ForecastReport
+	(*NodeUsage)(nil),                   // 188: forestall.v1.NodeUsage
+	(*Heartbeat)(nil),                   // 189: forestall.v1.Heartbeat
+	(*RouteSummary)(nil),                // 190: forestall.v1.RouteSummary
+	(*KeptReport)(nil),                  // 191: forestall.v1.KeptReport
+	(*CertificateReport)(nil),           // 192: forestall.v1.CertificateReport
+	(*Position)(nil),                    // 193: forestall.v1.Position
+	(*Route)(nil),                       // 194: forestall.v1.Route
+	(*Synchrony)(nil),                   // 195: forestall.v1.Synchrony
+	(*VMTask)(nil),                      // 196: forestall.v1.VMTask
+	(*ForecastAdjustments)(nil),         // 197: forestall.v1.ForecastAdjustments
+	(*WatchdogRequest)(nil),             // 198: forestall.v1.WatchdogRequest
+	(*WatchdogResponse)(nil),            // 199: forestall.v1.WatchdogResponse
+	(*ReleaseWatchdogRequest)(nil),      // 200: forestall.v1.ReleaseWatchdogRequest
+	(*ReleaseWatchdogResponse)(nil),     // 201: forestall.v1.ReleaseWatchdogResponse
 }
 var file_forestall_v1_forestall_proto_depIdxs = []int32{
-	152, // 0: forestall.v1.GetReplicationResponse.observed:type_name -> forestall.v1.Observed
-	153, // 1: forestall.v1.GetReplicationResponse.age:type_name -> google.protobuf.Duration
-	154, // 2: forestall.v1.GetStatusResponse.holds:type_name -> forestall.v1.Hold
-	155, // 3: forestall.v1.GetStatusResponse.storms:type_name -> forestall.v1.Storm
-	156, // 4: forestall.v1.GetStatusResponse.servers:type_name -> forestall.v1.Server
-	157, // 5: forestall.v1.GetStatusResponse.at:type_name -> google.protobuf.Timestamp
-	158, // 6: forestall.v1.GetStatusResponse.alert_list:type_name -> forestall.v1.Alert
-	11,  // 7: forestall.v1.GetStatusResponse.group_states:type_name -> forestall.v1.GroupsInState
-	11,  // 8: forestall.v1.GetStatusResponse.protection_states:type_name -> forestall.v1.GroupsInState
-	11,  // 9: forestall.v1.GetStatusResponse.config_states:type_name -> forestall.v1.GroupsInState
-	159, // 10: forestall.v1.ListEnvironmentsResponse.environments:type_name -> forestall.v1.Environment
-	159, // 11: forestall.v1.ApplyEnvironmentRequest.environment:type_name -> forestall.v1.Environment
-	159, // 12: forestall.v1.ApplyEnvironmentResponse.environment:type_name -> forestall.v1.Environment
-	160, // 13: forestall.v1.ListGroupsResponse.groups:type_name -> forestall.v1.Group
-	160, // 14: forestall.v1.GetGroupResponse.group:type_name -> forestall.v1.Group
-	161, // 15: forestall.v1.GetGroupResponse.decision:type_name -> forestall.v1.Decision
-	162, // 16: forestall.v1.GetGroupResponse.operations:type_name -> forestall.v1.Operation
-	163, // 17: forestall.v1.GetGroupResponse.needless:type_name -> forestall.v1.NeedlessMoves
-	164, // 18: forestall.v1.ApplyGroupRequest.spec:type_name -> forestall.v1.GroupSpec
-	160, // 19: forestall.v1.ApplyGroupResponse.group:type_name -> forestall.v1.Group
-	161, // 20: forestall.v1.ApplyGroupResponse.plan:type_name -> forestall.v1.Decision
-	165, // 21: forestall.v1.ApplyGroupResponse.changes:type_name -> forestall.v1.SpecChange
-	0,   // 22: forestall.v1.DeleteGroupRequest.disposition:type_name -> forestall.v1.Disposition
-	166, // 23: forestall.v1.DeleteGroupResponse.resources:type_name -> forestall.v1.Resource
-	162, // 24: forestall.v1.DeleteGroupResponse.operation:type_name -> forestall.v1.Operation
-	146, // 25: forestall.v1.StartOperationRequest.weights:type_name -> forestall.v1.StartOperationRequest.WeightsEntry
-	167, // 26: forestall.v1.StartOperationRequest.rollout:type_name -> forestall.v1.RolloutSpec
-	168, // 27: forestall.v1.StartOperationRequest.target:type_name -> forestall.v1.RestoreTarget
-	162, // 28: forestall.v1.StartOperationResponse.operation:type_name -> forestall.v1.Operation
-	161, // 29: forestall.v1.StartOperationResponse.decision:type_name -> forestall.v1.Decision
-	162, // 30: forestall.v1.ListOperationsResponse.operations:type_name -> forestall.v1.Operation
-	162, // 31: forestall.v1.GetOperationResponse.operation:type_name -> forestall.v1.Operation
-	161, // 32: forestall.v1.GetOperationResponse.decision:type_name -> forestall.v1.Decision
-	162, // 33: forestall.v1.ApproveOperationResponse.operation:type_name -> forestall.v1.Operation
-	162, // 34: forestall.v1.PauseOperationResponse.operation:type_name -> forestall.v1.Operation
-	162, // 35: forestall.v1.CancelOperationResponse.operation:type_name -> forestall.v1.Operation
-	169, // 36: forestall.v1.MarkOutcomeResponse.outcome:type_name -> forestall.v1.Outcome
-	170, // 37: forestall.v1.ListModelsResponse.models:type_name -> forestall.v1.Model
-	170, // 38: forestall.v1.GetModelResponse.model:type_name -> forestall.v1.Model
-	171, // 39: forestall.v1.GetModelResponse.alarms:type_name -> forestall.v1.Alarm
-	170, // 40: forestall.v1.AddModelResponse.model:type_name -> forestall.v1.Model
-	170, // 41: forestall.v1.PromoteModelResponse.model:type_name -> forestall.v1.Model
-	170, // 42: forestall.v1.DemoteModelResponse.model:type_name -> forestall.v1.Model
-	166, // 43: forestall.v1.ListResourcesResponse.resources:type_name -> forestall.v1.Resource
-	166, // 44: forestall.v1.GetResourceResponse.resource:type_name -> forestall.v1.Resource
-	172, // 45: forestall.v1.GetResourceResponse.score:type_name -> forestall.v1.FailureScore
-	173, // 46: forestall.v1.GetResourceResponse.evidence:type_name -> forestall.v1.Evidence
-	152, // 47: forestall.v1.GetResourceResponse.observed:type_name -> forestall.v1.Observed
-	174, // 48: forestall.v1.GetResourceResponse.watched:type_name -> forestall.v1.WatchedSeries
-	175, // 49: forestall.v1.ListNodesResponse.nodes:type_name -> forestall.v1.Node
-	175, // 50: forestall.v1.GetNodeResponse.node:type_name -> forestall.v1.Node
-	166, // 51: forestall.v1.GetNodeResponse.resources:type_name -> forestall.v1.Resource
-	154, // 52: forestall.v1.GetNodeResponse.holds:type_name -> forestall.v1.Hold
-	174, // 53: forestall.v1.GetNodeResponse.watched:type_name -> forestall.v1.WatchedSeries
-	176, // 54: forestall.v1.DiscardKeptFilesResponse.files:type_name -> forestall.v1.KeptFiles
-	156, // 55: forestall.v1.ListServersResponse.servers:type_name -> forestall.v1.Server
-	164, // 56: forestall.v1.PlanRequest.spec:type_name -> forestall.v1.GroupSpec
-	161, // 57: forestall.v1.PlanResponse.decisions:type_name -> forestall.v1.Decision
-	161, // 58: forestall.v1.ExplainResponse.decision:type_name -> forestall.v1.Decision
-	172, // 59: forestall.v1.ExplainResponse.scores:type_name -> forestall.v1.FailureScore
-	162, // 60: forestall.v1.ExplainResponse.operation:type_name -> forestall.v1.Operation
-	177, // 61: forestall.v1.ExplainResponse.lost_weights:type_name -> forestall.v1.LostWeight
-	178, // 62: forestall.v1.ExplainResponse.near:type_name -> forestall.v1.NearWork
-	163, // 63: forestall.v1.ExplainResponse.needless:type_name -> forestall.v1.NeedlessMoves
-	179, // 64: forestall.v1.ExplainResponse.protection:type_name -> forestall.v1.Protection
-	161, // 65: forestall.v1.ListDecisionsResponse.decisions:type_name -> forestall.v1.Decision
-	154, // 66: forestall.v1.ListHoldsResponse.holds:type_name -> forestall.v1.Hold
-	155, // 67: forestall.v1.ListHoldsResponse.storms:type_name -> forestall.v1.Storm
-	153, // 68: forestall.v1.SetHoldRequest.lasts:type_name -> google.protobuf.Duration
-	154, // 69: forestall.v1.SetHoldResponse.hold:type_name -> forestall.v1.Hold
-	153, // 70: forestall.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
-	180, // 71: forestall.v1.CreateTokenResponse.token:type_name -> forestall.v1.JoinToken
-	180, // 72: forestall.v1.ListTokensResponse.tokens:type_name -> forestall.v1.JoinToken
-	98,  // 73: forestall.v1.RestoreSnapshotResponse.snapshot:type_name -> forestall.v1.Snapshot
-	157, // 74: forestall.v1.Snapshot.at:type_name -> google.protobuf.Timestamp
-	99,  // 75: forestall.v1.Snapshot.groups:type_name -> forestall.v1.SnapshotGroup
-	102, // 76: forestall.v1.AcceptGroupResponse.findings:type_name -> forestall.v1.Finding
-	181, // 77: forestall.v1.ListEventsResponse.events:type_name -> forestall.v1.Event
-	181, // 78: forestall.v1.WatchResponse.event:type_name -> forestall.v1.Event
-	172, // 79: forestall.v1.WatchResponse.score:type_name -> forestall.v1.FailureScore
-	112, // 80: forestall.v1.ConnectRequest.hello:type_name -> forestall.v1.Hello
-	114, // 81: forestall.v1.ConnectRequest.report:type_name -> forestall.v1.Report
-	116, // 82: forestall.v1.ConnectRequest.task:type_name -> forestall.v1.TaskUpdate
-	113, // 83: forestall.v1.ConnectRequest.holding:type_name -> forestall.v1.Holding
-	147, // 84: forestall.v1.Hello.epochs:type_name -> forestall.v1.Hello.EpochsEntry
-	113, // 85: forestall.v1.Hello.holdings:type_name -> forestall.v1.Holding
-	148, // 86: forestall.v1.Hello.labels:type_name -> forestall.v1.Hello.LabelsEntry
-	149, // 87: forestall.v1.Hello.leases:type_name -> forestall.v1.Hello.LeasesEntry
-	166, // 88: forestall.v1.Holding.resource:type_name -> forestall.v1.Resource
-	157, // 89: forestall.v1.Report.at:type_name -> google.protobuf.Timestamp
-	173, // 90: forestall.v1.Report.evidence:type_name -> forestall.v1.Evidence
-	152, // 91: forestall.v1.Report.observed:type_name -> forestall.v1.Observed
-	182, // 92: forestall.v1.Report.routers:type_name -> forestall.v1.RouterStatus
-	183, // 93: forestall.v1.Report.host:type_name -> forestall.v1.HostReport
-	184, // 94: forestall.v1.Report.forecasts:type_name -> forestall.v1.ForecastReport
-	185, // 95: forestall.v1.Report.usage:type_name -> forestall.v1.NodeUsage
-	186, // 96: forestall.v1.Report.heartbeat:type_name -> forestall.v1.Heartbeat
-	187, // 97: forestall.v1.Report.route_summary:type_name -> forestall.v1.RouteSummary
-	186, // 98: forestall.v1.Report.cross_site_heartbeat:type_name -> forestall.v1.Heartbeat
-	115, // 99: forestall.v1.Report.failed_checks:type_name -> forestall.v1.FailedCheck
-	188, // 100: forestall.v1.Report.kept:type_name -> forestall.v1.KeptReport
-	189, // 101: forestall.v1.Report.certificates:type_name -> forestall.v1.CertificateReport
-	150, // 102: forestall.v1.Report.request_rates:type_name -> forestall.v1.Report.RequestRatesEntry
-	153, // 103: forestall.v1.TaskUpdate.took:type_name -> google.protobuf.Duration
-	190, // 104: forestall.v1.TaskUpdate.position:type_name -> forestall.v1.Position
-	117, // 105: forestall.v1.TaskUpdate.takeover:type_name -> forestall.v1.TakeoverFindings
-	153, // 106: forestall.v1.TaskUpdate.paused:type_name -> google.protobuf.Duration
-	118, // 107: forestall.v1.TakeoverFindings.paths:type_name -> forestall.v1.VMPaths
-	120, // 108: forestall.v1.ConnectResponse.assignment:type_name -> forestall.v1.Assignment
-	125, // 109: forestall.v1.ConnectResponse.task:type_name -> forestall.v1.Task
-	126, // 110: forestall.v1.ConnectResponse.ack:type_name -> forestall.v1.ReportAck
-	133, // 111: forestall.v1.ConnectResponse.redirect:type_name -> forestall.v1.Redirect
-	120, // 112: forestall.v1.ConnectResponse.cross_site:type_name -> forestall.v1.Assignment
-	129, // 113: forestall.v1.ConnectResponse.valid_epochs:type_name -> forestall.v1.ValidEpochs
-	124, // 114: forestall.v1.Assignment.resources:type_name -> forestall.v1.AssignedResource
-	191, // 115: forestall.v1.Assignment.routes:type_name -> forestall.v1.Route
-	153, // 116: forestall.v1.Assignment.evidence_ttl:type_name -> google.protobuf.Duration
-	122, // 117: forestall.v1.Assignment.members:type_name -> forestall.v1.Member
-	121, // 118: forestall.v1.Assignment.avoided:type_name -> forestall.v1.AvoidedEndpoint
-	123, // 119: forestall.v1.Member.copies:type_name -> forestall.v1.DatabaseCopy
-	166, // 120: forestall.v1.AssignedResource.resource:type_name -> forestall.v1.Resource
-	153, // 121: forestall.v1.Task.timeout:type_name -> google.protobuf.Duration
-	190, // 122: forestall.v1.Task.min_position:type_name -> forestall.v1.Position
-	192, // 123: forestall.v1.Task.sync:type_name -> forestall.v1.Synchrony
-	193, // 124: forestall.v1.Task.vm:type_name -> forestall.v1.VMTask
-	168, // 125: forestall.v1.Task.target:type_name -> forestall.v1.RestoreTarget
-	132, // 126: forestall.v1.ReportAck.scores:type_name -> forestall.v1.EndpointScore
-	131, // 127: forestall.v1.ReportAck.near:type_name -> forestall.v1.NearShares
-	128, // 128: forestall.v1.ReportAck.hand_overs:type_name -> forestall.v1.HandOver
-	127, // 129: forestall.v1.ReportAck.diversions:type_name -> forestall.v1.Diversion
-	194, // 130: forestall.v1.ReportAck.forecast_adjustments:type_name -> forestall.v1.ForecastAdjustments
-	130, // 131: forestall.v1.ValidEpochs.epochs:type_name -> forestall.v1.ValidEpoch
-	153, // 132: forestall.v1.ValidEpoch.ttl:type_name -> google.protobuf.Duration
-	151, // 133: forestall.v1.NearShares.shares:type_name -> forestall.v1.NearShares.SharesEntry
-	195, // 134: forestall.v1.RenewRequest.watchdog:type_name -> forestall.v1.WatchdogRequest
-	153, // 135: forestall.v1.RenewResponse.ttl:type_name -> google.protobuf.Duration
-	122, // 136: forestall.v1.RenewResponse.members:type_name -> forestall.v1.Member
-	196, // 137: forestall.v1.RenewResponse.watchdog:type_name -> forestall.v1.WatchdogResponse
-	134, // 138: forestall.v1.KeepLeasesRequest.renewals:type_name -> forestall.v1.RenewRequest
-	135, // 139: forestall.v1.KeepLeasesResponse.results:type_name -> forestall.v1.RenewResponse
-	153, // 140: forestall.v1.PromiseRequest.ttl:type_name -> google.protobuf.Duration
-	190, // 141: forestall.v1.PromiseRequest.position:type_name -> forestall.v1.Position
-	153, // 142: forestall.v1.StandsResponse.left:type_name -> google.protobuf.Duration
-	153, // 143: forestall.v1.Hello.LeasesEntry.value:type_name -> google.protobuf.Duration
-	9,   // 144: forestall.v1.ControlPlane.GetStatus:input_type -> forestall.v1.GetStatusRequest
-	12,  // 145: forestall.v1.ControlPlane.ListEnvironments:input_type -> forestall.v1.ListEnvironmentsRequest
-	14,  // 146: forestall.v1.ControlPlane.ApplyEnvironment:input_type -> forestall.v1.ApplyEnvironmentRequest
-	16,  // 147: forestall.v1.ControlPlane.DeleteEnvironment:input_type -> forestall.v1.DeleteEnvironmentRequest
-	18,  // 148: forestall.v1.ControlPlane.ListGroups:input_type -> forestall.v1.ListGroupsRequest
-	20,  // 149: forestall.v1.ControlPlane.GetGroup:input_type -> forestall.v1.GetGroupRequest
-	22,  // 150: forestall.v1.ControlPlane.ApplyGroup:input_type -> forestall.v1.ApplyGroupRequest
-	24,  // 151: forestall.v1.ControlPlane.DeleteGroup:input_type -> forestall.v1.DeleteGroupRequest
-	26,  // 152: forestall.v1.ControlPlane.StartOperation:input_type -> forestall.v1.StartOperationRequest
-	28,  // 153: forestall.v1.ControlPlane.ListOperations:input_type -> forestall.v1.ListOperationsRequest
-	30,  // 154: forestall.v1.ControlPlane.GetOperation:input_type -> forestall.v1.GetOperationRequest
-	32,  // 155: forestall.v1.ControlPlane.ApproveOperation:input_type -> forestall.v1.ApproveOperationRequest
-	34,  // 156: forestall.v1.ControlPlane.PauseOperation:input_type -> forestall.v1.PauseOperationRequest
-	36,  // 157: forestall.v1.ControlPlane.CancelOperation:input_type -> forestall.v1.CancelOperationRequest
-	38,  // 158: forestall.v1.ControlPlane.MarkOutcome:input_type -> forestall.v1.MarkOutcomeRequest
-	40,  // 159: forestall.v1.ControlPlane.ListModels:input_type -> forestall.v1.ListModelsRequest
-	42,  // 160: forestall.v1.ControlPlane.GetModel:input_type -> forestall.v1.GetModelRequest
-	44,  // 161: forestall.v1.ControlPlane.AddModel:input_type -> forestall.v1.AddModelRequest
-	46,  // 162: forestall.v1.ControlPlane.PromoteModel:input_type -> forestall.v1.PromoteModelRequest
-	48,  // 163: forestall.v1.ControlPlane.DemoteModel:input_type -> forestall.v1.DemoteModelRequest
-	50,  // 164: forestall.v1.ControlPlane.ListResources:input_type -> forestall.v1.ListResourcesRequest
-	52,  // 165: forestall.v1.ControlPlane.GetResource:input_type -> forestall.v1.GetResourceRequest
-	54,  // 166: forestall.v1.ControlPlane.ListNodes:input_type -> forestall.v1.ListNodesRequest
-	56,  // 167: forestall.v1.ControlPlane.GetNode:input_type -> forestall.v1.GetNodeRequest
-	58,  // 168: forestall.v1.ControlPlane.RemoveNode:input_type -> forestall.v1.RemoveNodeRequest
-	60,  // 169: forestall.v1.ControlPlane.PowerOnNode:input_type -> forestall.v1.PowerOnNodeRequest
-	62,  // 170: forestall.v1.ControlPlane.DiscardKeptFiles:input_type -> forestall.v1.DiscardKeptFilesRequest
-	64,  // 171: forestall.v1.ControlPlane.ListServers:input_type -> forestall.v1.ListServersRequest
-	66,  // 172: forestall.v1.ControlPlane.RemoveServer:input_type -> forestall.v1.RemoveServerRequest
-	68,  // 173: forestall.v1.ControlPlane.TransferLeadership:input_type -> forestall.v1.TransferLeadershipRequest
-	70,  // 174: forestall.v1.ControlPlane.RaiseFeatureVersion:input_type -> forestall.v1.RaiseFeatureVersionRequest
-	72,  // 175: forestall.v1.ControlPlane.Plan:input_type -> forestall.v1.PlanRequest
-	74,  // 176: forestall.v1.ControlPlane.Explain:input_type -> forestall.v1.ExplainRequest
-	76,  // 177: forestall.v1.ControlPlane.ListDecisions:input_type -> forestall.v1.ListDecisionsRequest
-	78,  // 178: forestall.v1.ControlPlane.ListHolds:input_type -> forestall.v1.ListHoldsRequest
-	80,  // 179: forestall.v1.ControlPlane.SetHold:input_type -> forestall.v1.SetHoldRequest
-	82,  // 180: forestall.v1.ControlPlane.LiftHold:input_type -> forestall.v1.LiftHoldRequest
-	84,  // 181: forestall.v1.ControlPlane.ClearStorm:input_type -> forestall.v1.ClearStormRequest
-	86,  // 182: forestall.v1.ControlPlane.CreateToken:input_type -> forestall.v1.CreateTokenRequest
-	88,  // 183: forestall.v1.ControlPlane.ListTokens:input_type -> forestall.v1.ListTokensRequest
-	90,  // 184: forestall.v1.ControlPlane.RevokeToken:input_type -> forestall.v1.RevokeTokenRequest
-	105, // 185: forestall.v1.ControlPlane.ListEvents:input_type -> forestall.v1.ListEventsRequest
-	92,  // 186: forestall.v1.ControlPlane.SaveSnapshot:input_type -> forestall.v1.SaveSnapshotRequest
-	94,  // 187: forestall.v1.ControlPlane.StageSnapshot:input_type -> forestall.v1.StageSnapshotRequest
-	96,  // 188: forestall.v1.ControlPlane.RestoreSnapshot:input_type -> forestall.v1.RestoreSnapshotRequest
-	100, // 189: forestall.v1.ControlPlane.AcceptGroup:input_type -> forestall.v1.AcceptGroupRequest
-	103, // 190: forestall.v1.ControlPlane.WaiveNode:input_type -> forestall.v1.WaiveNodeRequest
-	107, // 191: forestall.v1.ControlPlane.Watch:input_type -> forestall.v1.WatchRequest
-	109, // 192: forestall.v1.Enrollment.Enroll:input_type -> forestall.v1.EnrollRequest
-	111, // 193: forestall.v1.AgentLink.Connect:input_type -> forestall.v1.ConnectRequest
-	134, // 194: forestall.v1.AgentLink.Renew:input_type -> forestall.v1.RenewRequest
-	136, // 195: forestall.v1.AgentLink.KeepLeases:input_type -> forestall.v1.KeepLeasesRequest
-	1,   // 196: forestall.v1.AgentLink.FetchHistory:input_type -> forestall.v1.FetchHistoryRequest
-	138, // 197: forestall.v1.AgentPeer.Promise:input_type -> forestall.v1.PromiseRequest
-	140, // 198: forestall.v1.AgentPeer.Acquit:input_type -> forestall.v1.AcquitRequest
-	144, // 199: forestall.v1.AgentPeer.Stands:input_type -> forestall.v1.StandsRequest
-	142, // 200: forestall.v1.AgentPeer.BreakGlass:input_type -> forestall.v1.BreakGlassRequest
-	7,   // 201: forestall.v1.AgentPeer.GetReplication:input_type -> forestall.v1.GetReplicationRequest
-	197, // 202: forestall.v1.AgentPeer.ReleaseWatchdog:input_type -> forestall.v1.ReleaseWatchdogRequest
-	5,   // 203: forestall.v1.AgentPeer.GetMetrics:input_type -> forestall.v1.GetMetricsRequest
-	3,   // 204: forestall.v1.AgentPeer.GetGroupHistory:input_type -> forestall.v1.GetGroupHistoryRequest
-	10,  // 205: forestall.v1.ControlPlane.GetStatus:output_type -> forestall.v1.GetStatusResponse
-	13,  // 206: forestall.v1.ControlPlane.ListEnvironments:output_type -> forestall.v1.ListEnvironmentsResponse
-	15,  // 207: forestall.v1.ControlPlane.ApplyEnvironment:output_type -> forestall.v1.ApplyEnvironmentResponse
-	17,  // 208: forestall.v1.ControlPlane.DeleteEnvironment:output_type -> forestall.v1.DeleteEnvironmentResponse
-	19,  // 209: forestall.v1.ControlPlane.ListGroups:output_type -> forestall.v1.ListGroupsResponse
-	21,  // 210: forestall.v1.ControlPlane.GetGroup:output_type -> forestall.v1.GetGroupResponse
-	23,  // 211: forestall.v1.ControlPlane.ApplyGroup:output_type -> forestall.v1.ApplyGroupResponse
-	25,  // 212: forestall.v1.ControlPlane.DeleteGroup:output_type -> forestall.v1.DeleteGroupResponse
-	27,  // 213: forestall.v1.ControlPlane.StartOperation:output_type -> forestall.v1.StartOperationResponse
-	29,  // 214: forestall.v1.ControlPlane.ListOperations:output_type -> forestall.v1.ListOperationsResponse
-	31,  // 215: forestall.v1.ControlPlane.GetOperation:output_type -> forestall.v1.GetOperationResponse
-	33,  // 216: forestall.v1.ControlPlane.ApproveOperation:output_type -> forestall.v1.ApproveOperationResponse
-	35,  // 217: forestall.v1.ControlPlane.PauseOperation:output_type -> forestall.v1.PauseOperationResponse
-	37,  // 218: forestall.v1.ControlPlane.CancelOperation:output_type -> forestall.v1.CancelOperationResponse
-	39,  // 219: forestall.v1.ControlPlane.MarkOutcome:output_type -> forestall.v1.MarkOutcomeResponse
-	41,  // 220: forestall.v1.ControlPlane.ListModels:output_type -> forestall.v1.ListModelsResponse
-	43,  // 221: forestall.v1.ControlPlane.GetModel:output_type -> forestall.v1.GetModelResponse
-	45,  // 222: forestall.v1.ControlPlane.AddModel:output_type -> forestall.v1.AddModelResponse
-	47,  // 223: forestall.v1.ControlPlane.PromoteModel:output_type -> forestall.v1.PromoteModelResponse
-	49,  // 224: forestall.v1.ControlPlane.DemoteModel:output_type -> forestall.v1.DemoteModelResponse
-	51,  // 225: forestall.v1.ControlPlane.ListResources:output_type -> forestall.v1.ListResourcesResponse
-	53,  // 226: forestall.v1.ControlPlane.GetResource:output_type -> forestall.v1.GetResourceResponse
-	55,  // 227: forestall.v1.ControlPlane.ListNodes:output_type -> forestall.v1.ListNodesResponse
-	57,  // 228: forestall.v1.ControlPlane.GetNode:output_type -> forestall.v1.GetNodeResponse
-	59,  // 229: forestall.v1.ControlPlane.RemoveNode:output_type -> forestall.v1.RemoveNodeResponse
-	61,  // 230: forestall.v1.ControlPlane.PowerOnNode:output_type -> forestall.v1.PowerOnNodeResponse
-	63,  // 231: forestall.v1.ControlPlane.DiscardKeptFiles:output_type -> forestall.v1.DiscardKeptFilesResponse
-	65,  // 232: forestall.v1.ControlPlane.ListServers:output_type -> forestall.v1.ListServersResponse
-	67,  // 233: forestall.v1.ControlPlane.RemoveServer:output_type -> forestall.v1.RemoveServerResponse
-	69,  // 234: forestall.v1.ControlPlane.TransferLeadership:output_type -> forestall.v1.TransferLeadershipResponse
-	71,  // 235: forestall.v1.ControlPlane.RaiseFeatureVersion:output_type -> forestall.v1.RaiseFeatureVersionResponse
-	73,  // 236: forestall.v1.ControlPlane.Plan:output_type -> forestall.v1.PlanResponse
-	75,  // 237: forestall.v1.ControlPlane.Explain:output_type -> forestall.v1.ExplainResponse
-	77,  // 238: forestall.v1.ControlPlane.ListDecisions:output_type -> forestall.v1.ListDecisionsResponse
-	79,  // 239: forestall.v1.ControlPlane.ListHolds:output_type -> forestall.v1.ListHoldsResponse
-	81,  // 240: forestall.v1.ControlPlane.SetHold:output_type -> forestall.v1.SetHoldResponse
-	83,  // 241: forestall.v1.ControlPlane.LiftHold:output_type -> forestall.v1.LiftHoldResponse
-	85,  // 242: forestall.v1.ControlPlane.ClearStorm:output_type -> forestall.v1.ClearStormResponse
-	87,  // 243: forestall.v1.ControlPlane.CreateToken:output_type -> forestall.v1.CreateTokenResponse
-	89,  // 244: forestall.v1.ControlPlane.ListTokens:output_type -> forestall.v1.ListTokensResponse
-	91,  // 245: forestall.v1.ControlPlane.RevokeToken:output_type -> forestall.v1.RevokeTokenResponse
-	106, // 246: forestall.v1.ControlPlane.ListEvents:output_type -> forestall.v1.ListEventsResponse
-	93,  // 247: forestall.v1.ControlPlane.SaveSnapshot:output_type -> forestall.v1.SaveSnapshotResponse
-	95,  // 248: forestall.v1.ControlPlane.StageSnapshot:output_type -> forestall.v1.StageSnapshotResponse
-	97,  // 249: forestall.v1.ControlPlane.RestoreSnapshot:output_type -> forestall.v1.RestoreSnapshotResponse
-	101, // 250: forestall.v1.ControlPlane.AcceptGroup:output_type -> forestall.v1.AcceptGroupResponse
-	104, // 251: forestall.v1.ControlPlane.WaiveNode:output_type -> forestall.v1.WaiveNodeResponse
-	108, // 252: forestall.v1.ControlPlane.Watch:output_type -> forestall.v1.WatchResponse
-	110, // 253: forestall.v1.Enrollment.Enroll:output_type -> forestall.v1.EnrollResponse
-	119, // 254: forestall.v1.AgentLink.Connect:output_type -> forestall.v1.ConnectResponse
-	135, // 255: forestall.v1.AgentLink.Renew:output_type -> forestall.v1.RenewResponse
-	137, // 256: forestall.v1.AgentLink.KeepLeases:output_type -> forestall.v1.KeepLeasesResponse
-	2,   // 257: forestall.v1.AgentLink.FetchHistory:output_type -> forestall.v1.FetchHistoryResponse
-	139, // 258: forestall.v1.AgentPeer.Promise:output_type -> forestall.v1.PromiseResponse
-	141, // 259: forestall.v1.AgentPeer.Acquit:output_type -> forestall.v1.AcquitResponse
-	145, // 260: forestall.v1.AgentPeer.Stands:output_type -> forestall.v1.StandsResponse
-	143, // 261: forestall.v1.AgentPeer.BreakGlass:output_type -> forestall.v1.BreakGlassResponse
-	8,   // 262: forestall.v1.AgentPeer.GetReplication:output_type -> forestall.v1.GetReplicationResponse
-	198, // 263: forestall.v1.AgentPeer.ReleaseWatchdog:output_type -> forestall.v1.ReleaseWatchdogResponse
-	6,   // 264: forestall.v1.AgentPeer.GetMetrics:output_type -> forestall.v1.GetMetricsResponse
-	4,   // 265: forestall.v1.AgentPeer.GetGroupHistory:output_type -> forestall.v1.GetGroupHistoryResponse
-	205, // [205:266] is the sub-list for method output_type
-	144, // [144:205] is the sub-list for method input_type
-	144, // [144:144] is the sub-list for extension type_name
-	144, // [144:144] is the sub-list for extension extendee
-	0,   // [0:144] is the sub-list for field type_name
+	124, // 0: forestall.v1.CheckAgentRequest.peers:type_name -> forestall.v1.Member
+	148, // 1: forestall.v1.CheckAgentResponse.unreachable:type_name -> forestall.v1.CheckAgentResponse.UnreachableEntry
+	155, // 2: forestall.v1.GetReplicationResponse.observed:type_name -> forestall.v1.Observed
+	156, // 3: forestall.v1.GetReplicationResponse.age:type_name -> google.protobuf.Duration
+	157, // 4: forestall.v1.GetStatusResponse.holds:type_name -> forestall.v1.Hold
+	158, // 5: forestall.v1.GetStatusResponse.storms:type_name -> forestall.v1.Storm
+	159, // 6: forestall.v1.GetStatusResponse.servers:type_name -> forestall.v1.Server
+	160, // 7: forestall.v1.GetStatusResponse.at:type_name -> google.protobuf.Timestamp
+	161, // 8: forestall.v1.GetStatusResponse.alert_list:type_name -> forestall.v1.Alert
+	13,  // 9: forestall.v1.GetStatusResponse.group_states:type_name -> forestall.v1.GroupsInState
+	13,  // 10: forestall.v1.GetStatusResponse.protection_states:type_name -> forestall.v1.GroupsInState
+	13,  // 11: forestall.v1.GetStatusResponse.config_states:type_name -> forestall.v1.GroupsInState
+	162, // 12: forestall.v1.ListEnvironmentsResponse.environments:type_name -> forestall.v1.Environment
+	162, // 13: forestall.v1.ApplyEnvironmentRequest.environment:type_name -> forestall.v1.Environment
+	162, // 14: forestall.v1.ApplyEnvironmentResponse.environment:type_name -> forestall.v1.Environment
+	163, // 15: forestall.v1.ListGroupsResponse.groups:type_name -> forestall.v1.Group
+	163, // 16: forestall.v1.GetGroupResponse.group:type_name -> forestall.v1.Group
+	164, // 17: forestall.v1.GetGroupResponse.decision:type_name -> forestall.v1.Decision
+	165, // 18: forestall.v1.GetGroupResponse.operations:type_name -> forestall.v1.Operation
+	166, // 19: forestall.v1.GetGroupResponse.needless:type_name -> forestall.v1.NeedlessMoves
+	167, // 20: forestall.v1.ApplyGroupRequest.spec:type_name -> forestall.v1.GroupSpec
+	163, // 21: forestall.v1.ApplyGroupResponse.group:type_name -> forestall.v1.Group
+	164, // 22: forestall.v1.ApplyGroupResponse.plan:type_name -> forestall.v1.Decision
+	168, // 23: forestall.v1.ApplyGroupResponse.changes:type_name -> forestall.v1.SpecChange
+	0,   // 24: forestall.v1.DeleteGroupRequest.disposition:type_name -> forestall.v1.Disposition
+	169, // 25: forestall.v1.DeleteGroupResponse.resources:type_name -> forestall.v1.Resource
+	165, // 26: forestall.v1.DeleteGroupResponse.operation:type_name -> forestall.v1.Operation
+	149, // 27: forestall.v1.StartOperationRequest.weights:type_name -> forestall.v1.StartOperationRequest.WeightsEntry
+	170, // 28: forestall.v1.StartOperationRequest.rollout:type_name -> forestall.v1.RolloutSpec
+	171, // 29: forestall.v1.StartOperationRequest.target:type_name -> forestall.v1.RestoreTarget
+	165, // 30: forestall.v1.StartOperationResponse.operation:type_name -> forestall.v1.Operation
+	164, // 31: forestall.v1.StartOperationResponse.decision:type_name -> forestall.v1.Decision
+	165, // 32: forestall.v1.ListOperationsResponse.operations:type_name -> forestall.v1.Operation
+	165, // 33: forestall.v1.GetOperationResponse.operation:type_name -> forestall.v1.Operation
+	164, // 34: forestall.v1.GetOperationResponse.decision:type_name -> forestall.v1.Decision
+	165, // 35: forestall.v1.ApproveOperationResponse.operation:type_name -> forestall.v1.Operation
+	165, // 36: forestall.v1.PauseOperationResponse.operation:type_name -> forestall.v1.Operation
+	165, // 37: forestall.v1.CancelOperationResponse.operation:type_name -> forestall.v1.Operation
+	172, // 38: forestall.v1.MarkOutcomeResponse.outcome:type_name -> forestall.v1.Outcome
+	173, // 39: forestall.v1.ListModelsResponse.models:type_name -> forestall.v1.Model
+	173, // 40: forestall.v1.GetModelResponse.model:type_name -> forestall.v1.Model
+	174, // 41: forestall.v1.GetModelResponse.alarms:type_name -> forestall.v1.Alarm
+	173, // 42: forestall.v1.AddModelResponse.model:type_name -> forestall.v1.Model
+	173, // 43: forestall.v1.PromoteModelResponse.model:type_name -> forestall.v1.Model
+	173, // 44: forestall.v1.DemoteModelResponse.model:type_name -> forestall.v1.Model
+	169, // 45: forestall.v1.ListResourcesResponse.resources:type_name -> forestall.v1.Resource
+	169, // 46: forestall.v1.GetResourceResponse.resource:type_name -> forestall.v1.Resource
+	175, // 47: forestall.v1.GetResourceResponse.score:type_name -> forestall.v1.FailureScore
+	176, // 48: forestall.v1.GetResourceResponse.evidence:type_name -> forestall.v1.Evidence
+	155, // 49: forestall.v1.GetResourceResponse.observed:type_name -> forestall.v1.Observed
+	177, // 50: forestall.v1.GetResourceResponse.watched:type_name -> forestall.v1.WatchedSeries
+	178, // 51: forestall.v1.ListNodesResponse.nodes:type_name -> forestall.v1.Node
+	178, // 52: forestall.v1.GetNodeResponse.node:type_name -> forestall.v1.Node
+	169, // 53: forestall.v1.GetNodeResponse.resources:type_name -> forestall.v1.Resource
+	157, // 54: forestall.v1.GetNodeResponse.holds:type_name -> forestall.v1.Hold
+	177, // 55: forestall.v1.GetNodeResponse.watched:type_name -> forestall.v1.WatchedSeries
+	179, // 56: forestall.v1.DiscardKeptFilesResponse.files:type_name -> forestall.v1.KeptFiles
+	159, // 57: forestall.v1.ListServersResponse.servers:type_name -> forestall.v1.Server
+	167, // 58: forestall.v1.PlanRequest.spec:type_name -> forestall.v1.GroupSpec
+	164, // 59: forestall.v1.PlanResponse.decisions:type_name -> forestall.v1.Decision
+	164, // 60: forestall.v1.ExplainResponse.decision:type_name -> forestall.v1.Decision
+	175, // 61: forestall.v1.ExplainResponse.scores:type_name -> forestall.v1.FailureScore
+	165, // 62: forestall.v1.ExplainResponse.operation:type_name -> forestall.v1.Operation
+	180, // 63: forestall.v1.ExplainResponse.lost_weights:type_name -> forestall.v1.LostWeight
+	181, // 64: forestall.v1.ExplainResponse.near:type_name -> forestall.v1.NearWork
+	166, // 65: forestall.v1.ExplainResponse.needless:type_name -> forestall.v1.NeedlessMoves
+	182, // 66: forestall.v1.ExplainResponse.protection:type_name -> forestall.v1.Protection
+	164, // 67: forestall.v1.ListDecisionsResponse.decisions:type_name -> forestall.v1.Decision
+	157, // 68: forestall.v1.ListHoldsResponse.holds:type_name -> forestall.v1.Hold
+	158, // 69: forestall.v1.ListHoldsResponse.storms:type_name -> forestall.v1.Storm
+	156, // 70: forestall.v1.SetHoldRequest.lasts:type_name -> google.protobuf.Duration
+	157, // 71: forestall.v1.SetHoldResponse.hold:type_name -> forestall.v1.Hold
+	156, // 72: forestall.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	183, // 73: forestall.v1.CreateTokenResponse.token:type_name -> forestall.v1.JoinToken
+	183, // 74: forestall.v1.ListTokensResponse.tokens:type_name -> forestall.v1.JoinToken
+	100, // 75: forestall.v1.RestoreSnapshotResponse.snapshot:type_name -> forestall.v1.Snapshot
+	160, // 76: forestall.v1.Snapshot.at:type_name -> google.protobuf.Timestamp
+	101, // 77: forestall.v1.Snapshot.groups:type_name -> forestall.v1.SnapshotGroup
+	104, // 78: forestall.v1.AcceptGroupResponse.findings:type_name -> forestall.v1.Finding
+	184, // 79: forestall.v1.ListEventsResponse.events:type_name -> forestall.v1.Event
+	184, // 80: forestall.v1.WatchResponse.event:type_name -> forestall.v1.Event
+	175, // 81: forestall.v1.WatchResponse.score:type_name -> forestall.v1.FailureScore
+	114, // 82: forestall.v1.ConnectRequest.hello:type_name -> forestall.v1.Hello
+	116, // 83: forestall.v1.ConnectRequest.report:type_name -> forestall.v1.Report
+	118, // 84: forestall.v1.ConnectRequest.task:type_name -> forestall.v1.TaskUpdate
+	115, // 85: forestall.v1.ConnectRequest.holding:type_name -> forestall.v1.Holding
+	150, // 86: forestall.v1.Hello.epochs:type_name -> forestall.v1.Hello.EpochsEntry
+	115, // 87: forestall.v1.Hello.holdings:type_name -> forestall.v1.Holding
+	151, // 88: forestall.v1.Hello.labels:type_name -> forestall.v1.Hello.LabelsEntry
+	152, // 89: forestall.v1.Hello.leases:type_name -> forestall.v1.Hello.LeasesEntry
+	169, // 90: forestall.v1.Holding.resource:type_name -> forestall.v1.Resource
+	160, // 91: forestall.v1.Report.at:type_name -> google.protobuf.Timestamp
+	176, // 92: forestall.v1.Report.evidence:type_name -> forestall.v1.Evidence
+	155, // 93: forestall.v1.Report.observed:type_name -> forestall.v1.Observed
+	185, // 94: forestall.v1.Report.routers:type_name -> forestall.v1.RouterStatus
+	186, // 95: forestall.v1.Report.host:type_name -> forestall.v1.HostReport
+	187, // 96: forestall.v1.Report.forecasts:type_name -> forestall.v1.ForecastReport
+	188, // 97: forestall.v1.Report.usage:type_name -> forestall.v1.NodeUsage
+	189, // 98: forestall.v1.Report.heartbeat:type_name -> forestall.v1.Heartbeat
+	190, // 99: forestall.v1.Report.route_summary:type_name -> forestall.v1.RouteSummary
+	189, // 100: forestall.v1.Report.cross_site_heartbeat:type_name -> forestall.v1.Heartbeat
+	117, // 101: forestall.v1.Report.failed_checks:type_name -> forestall.v1.FailedCheck
+	191, // 102: forestall.v1.Report.kept:type_name -> forestall.v1.KeptReport
+	192, // 103: forestall.v1.Report.certificates:type_name -> forestall.v1.CertificateReport
+	153, // 104: forestall.v1.Report.request_rates:type_name -> forestall.v1.Report.RequestRatesEntry
+	156, // 105: forestall.v1.TaskUpdate.took:type_name -> google.protobuf.Duration
+	193, // 106: forestall.v1.TaskUpdate.position:type_name -> forestall.v1.Position
+	119, // 107: forestall.v1.TaskUpdate.takeover:type_name -> forestall.v1.TakeoverFindings
+	156, // 108: forestall.v1.TaskUpdate.paused:type_name -> google.protobuf.Duration
+	120, // 109: forestall.v1.TakeoverFindings.paths:type_name -> forestall.v1.VMPaths
+	122, // 110: forestall.v1.ConnectResponse.assignment:type_name -> forestall.v1.Assignment
+	127, // 111: forestall.v1.ConnectResponse.task:type_name -> forestall.v1.Task
+	128, // 112: forestall.v1.ConnectResponse.ack:type_name -> forestall.v1.ReportAck
+	135, // 113: forestall.v1.ConnectResponse.redirect:type_name -> forestall.v1.Redirect
+	122, // 114: forestall.v1.ConnectResponse.cross_site:type_name -> forestall.v1.Assignment
+	131, // 115: forestall.v1.ConnectResponse.valid_epochs:type_name -> forestall.v1.ValidEpochs
+	126, // 116: forestall.v1.Assignment.resources:type_name -> forestall.v1.AssignedResource
+	194, // 117: forestall.v1.Assignment.routes:type_name -> forestall.v1.Route
+	156, // 118: forestall.v1.Assignment.evidence_ttl:type_name -> google.protobuf.Duration
+	124, // 119: forestall.v1.Assignment.members:type_name -> forestall.v1.Member
+	123, // 120: forestall.v1.Assignment.avoided:type_name -> forestall.v1.AvoidedEndpoint
+	125, // 121: forestall.v1.Member.copies:type_name -> forestall.v1.DatabaseCopy
+	169, // 122: forestall.v1.AssignedResource.resource:type_name -> forestall.v1.Resource
+	156, // 123: forestall.v1.Task.timeout:type_name -> google.protobuf.Duration
+	193, // 124: forestall.v1.Task.min_position:type_name -> forestall.v1.Position
+	195, // 125: forestall.v1.Task.sync:type_name -> forestall.v1.Synchrony
+	196, // 126: forestall.v1.Task.vm:type_name -> forestall.v1.VMTask
+	171, // 127: forestall.v1.Task.target:type_name -> forestall.v1.RestoreTarget
+	134, // 128: forestall.v1.ReportAck.scores:type_name -> forestall.v1.EndpointScore
+	133, // 129: forestall.v1.ReportAck.near:type_name -> forestall.v1.NearShares
+	130, // 130: forestall.v1.ReportAck.hand_overs:type_name -> forestall.v1.HandOver
+	129, // 131: forestall.v1.ReportAck.diversions:type_name -> forestall.v1.Diversion
+	197, // 132: forestall.v1.ReportAck.forecast_adjustments:type_name -> forestall.v1.ForecastAdjustments
+	132, // 133: forestall.v1.ValidEpochs.epochs:type_name -> forestall.v1.ValidEpoch
+	156, // 134: forestall.v1.ValidEpoch.ttl:type_name -> google.protobuf.Duration
+	154, // 135: forestall.v1.NearShares.shares:type_name -> forestall.v1.NearShares.SharesEntry
+	198, // 136: forestall.v1.RenewRequest.watchdog:type_name -> forestall.v1.WatchdogRequest
+	156, // 137: forestall.v1.RenewResponse.ttl:type_name -> google.protobuf.Duration
+	124, // 138: forestall.v1.RenewResponse.members:type_name -> forestall.v1.Member
+	199, // 139: forestall.v1.RenewResponse.watchdog:type_name -> forestall.v1.WatchdogResponse
+	136, // 140: forestall.v1.KeepLeasesRequest.renewals:type_name -> forestall.v1.RenewRequest
+	137, // 141: forestall.v1.KeepLeasesResponse.results:type_name -> forestall.v1.RenewResponse
+	156, // 142: forestall.v1.PromiseRequest.ttl:type_name -> google.protobuf.Duration
+	193, // 143: forestall.v1.PromiseRequest.position:type_name -> forestall.v1.Position
+	156, // 144: forestall.v1.StandsResponse.left:type_name -> google.protobuf.Duration
+	156, // 145: forestall.v1.Hello.LeasesEntry.value:type_name -> google.protobuf.Duration
+	11,  // 146: forestall.v1.ControlPlane.GetStatus:input_type -> forestall.v1.GetStatusRequest
+	14,  // 147: forestall.v1.ControlPlane.ListEnvironments:input_type -> forestall.v1.ListEnvironmentsRequest
+	16,  // 148: forestall.v1.ControlPlane.ApplyEnvironment:input_type -> forestall.v1.ApplyEnvironmentRequest
+	18,  // 149: forestall.v1.ControlPlane.DeleteEnvironment:input_type -> forestall.v1.DeleteEnvironmentRequest
+	20,  // 150: forestall.v1.ControlPlane.ListGroups:input_type -> forestall.v1.ListGroupsRequest
+	22,  // 151: forestall.v1.ControlPlane.GetGroup:input_type -> forestall.v1.GetGroupRequest
+	24,  // 152: forestall.v1.ControlPlane.ApplyGroup:input_type -> forestall.v1.ApplyGroupRequest
+	26,  // 153: forestall.v1.ControlPlane.DeleteGroup:input_type -> forestall.v1.DeleteGroupRequest
+	28,  // 154: forestall.v1.ControlPlane.StartOperation:input_type -> forestall.v1.StartOperationRequest
+	30,  // 155: forestall.v1.ControlPlane.ListOperations:input_type -> forestall.v1.ListOperationsRequest
+	32,  // 156: forestall.v1.ControlPlane.GetOperation:input_type -> forestall.v1.GetOperationRequest
+	34,  // 157: forestall.v1.ControlPlane.ApproveOperation:input_type -> forestall.v1.ApproveOperationRequest
+	36,  // 158: forestall.v1.ControlPlane.PauseOperation:input_type -> forestall.v1.PauseOperationRequest
+	38,  // 159: forestall.v1.ControlPlane.CancelOperation:input_type -> forestall.v1.CancelOperationRequest
+	40,  // 160: forestall.v1.ControlPlane.MarkOutcome:input_type -> forestall.v1.MarkOutcomeRequest
+	42,  // 161: forestall.v1.ControlPlane.ListModels:input_type -> forestall.v1.ListModelsRequest
+	44,  // 162: forestall.v1.ControlPlane.GetModel:input_type -> forestall.v1.GetModelRequest
+	46,  // 163: forestall.v1.ControlPlane.AddModel:input_type -> forestall.v1.AddModelRequest
+	48,  // 164: forestall.v1.ControlPlane.PromoteModel:input_type -> forestall.v1.PromoteModelRequest
+	50,  // 165: forestall.v1.ControlPlane.DemoteModel:input_type -> forestall.v1.DemoteModelRequest
+	52,  // 166: forestall.v1.ControlPlane.ListResources:input_type -> forestall.v1.ListResourcesRequest
+	54,  // 167: forestall.v1.ControlPlane.GetResource:input_type -> forestall.v1.GetResourceRequest
+	56,  // 168: forestall.v1.ControlPlane.ListNodes:input_type -> forestall.v1.ListNodesRequest
+	58,  // 169: forestall.v1.ControlPlane.GetNode:input_type -> forestall.v1.GetNodeRequest
+	60,  // 170: forestall.v1.ControlPlane.RemoveNode:input_type -> forestall.v1.RemoveNodeRequest
+	62,  // 171: forestall.v1.ControlPlane.PowerOnNode:input_type -> forestall.v1.PowerOnNodeRequest
+	64,  // 172: forestall.v1.ControlPlane.DiscardKeptFiles:input_type -> forestall.v1.DiscardKeptFilesRequest
+	66,  // 173: forestall.v1.ControlPlane.ListServers:input_type -> forestall.v1.ListServersRequest
+	68,  // 174: forestall.v1.ControlPlane.RemoveServer:input_type -> forestall.v1.RemoveServerRequest
+	70,  // 175: forestall.v1.ControlPlane.TransferLeadership:input_type -> forestall.v1.TransferLeadershipRequest
+	72,  // 176: forestall.v1.ControlPlane.RaiseFeatureVersion:input_type -> forestall.v1.RaiseFeatureVersionRequest
+	74,  // 177: forestall.v1.ControlPlane.Plan:input_type -> forestall.v1.PlanRequest
+	76,  // 178: forestall.v1.ControlPlane.Explain:input_type -> forestall.v1.ExplainRequest
+	78,  // 179: forestall.v1.ControlPlane.ListDecisions:input_type -> forestall.v1.ListDecisionsRequest
+	80,  // 180: forestall.v1.ControlPlane.ListHolds:input_type -> forestall.v1.ListHoldsRequest
+	82,  // 181: forestall.v1.ControlPlane.SetHold:input_type -> forestall.v1.SetHoldRequest
+	84,  // 182: forestall.v1.ControlPlane.LiftHold:input_type -> forestall.v1.LiftHoldRequest
+	86,  // 183: forestall.v1.ControlPlane.ClearStorm:input_type -> forestall.v1.ClearStormRequest
+	88,  // 184: forestall.v1.ControlPlane.CreateToken:input_type -> forestall.v1.CreateTokenRequest
+	90,  // 185: forestall.v1.ControlPlane.ListTokens:input_type -> forestall.v1.ListTokensRequest
+	92,  // 186: forestall.v1.ControlPlane.RevokeToken:input_type -> forestall.v1.RevokeTokenRequest
+	107, // 187: forestall.v1.ControlPlane.ListEvents:input_type -> forestall.v1.ListEventsRequest
+	94,  // 188: forestall.v1.ControlPlane.SaveSnapshot:input_type -> forestall.v1.SaveSnapshotRequest
+	96,  // 189: forestall.v1.ControlPlane.StageSnapshot:input_type -> forestall.v1.StageSnapshotRequest
+	98,  // 190: forestall.v1.ControlPlane.RestoreSnapshot:input_type -> forestall.v1.RestoreSnapshotRequest
+	102, // 191: forestall.v1.ControlPlane.AcceptGroup:input_type -> forestall.v1.AcceptGroupRequest
+	105, // 192: forestall.v1.ControlPlane.WaiveNode:input_type -> forestall.v1.WaiveNodeRequest
+	109, // 193: forestall.v1.ControlPlane.Watch:input_type -> forestall.v1.WatchRequest
+	111, // 194: forestall.v1.Enrollment.Enroll:input_type -> forestall.v1.EnrollRequest
+	113, // 195: forestall.v1.AgentLink.Connect:input_type -> forestall.v1.ConnectRequest
+	136, // 196: forestall.v1.AgentLink.Renew:input_type -> forestall.v1.RenewRequest
+	138, // 197: forestall.v1.AgentLink.KeepLeases:input_type -> forestall.v1.KeepLeasesRequest
+	3,   // 198: forestall.v1.AgentLink.FetchHistory:input_type -> forestall.v1.FetchHistoryRequest
+	140, // 199: forestall.v1.AgentPeer.Promise:input_type -> forestall.v1.PromiseRequest
+	142, // 200: forestall.v1.AgentPeer.Acquit:input_type -> forestall.v1.AcquitRequest
+	146, // 201: forestall.v1.AgentPeer.Stands:input_type -> forestall.v1.StandsRequest
+	144, // 202: forestall.v1.AgentPeer.BreakGlass:input_type -> forestall.v1.BreakGlassRequest
+	9,   // 203: forestall.v1.AgentPeer.GetReplication:input_type -> forestall.v1.GetReplicationRequest
+	200, // 204: forestall.v1.AgentPeer.ReleaseWatchdog:input_type -> forestall.v1.ReleaseWatchdogRequest
+	7,   // 205: forestall.v1.AgentPeer.GetMetrics:input_type -> forestall.v1.GetMetricsRequest
+	5,   // 206: forestall.v1.AgentPeer.GetGroupHistory:input_type -> forestall.v1.GetGroupHistoryRequest
+	1,   // 207: forestall.v1.AgentPeer.CheckAgent:input_type -> forestall.v1.CheckAgentRequest
+	12,  // 208: forestall.v1.ControlPlane.GetStatus:output_type -> forestall.v1.GetStatusResponse
+	15,  // 209: forestall.v1.ControlPlane.ListEnvironments:output_type -> forestall.v1.ListEnvironmentsResponse
+	17,  // 210: forestall.v1.ControlPlane.ApplyEnvironment:output_type -> forestall.v1.ApplyEnvironmentResponse
+	19,  // 211: forestall.v1.ControlPlane.DeleteEnvironment:output_type -> forestall.v1.DeleteEnvironmentResponse
+	21,  // 212: forestall.v1.ControlPlane.ListGroups:output_type -> forestall.v1.ListGroupsResponse
+	23,  // 213: forestall.v1.ControlPlane.GetGroup:output_type -> forestall.v1.GetGroupResponse
+	25,  // 214: forestall.v1.ControlPlane.ApplyGroup:output_type -> forestall.v1.ApplyGroupResponse
+	27,  // 215: forestall.v1.ControlPlane.DeleteGroup:output_type -> forestall.v1.DeleteGroupResponse
+	29,  // 216: forestall.v1.ControlPlane.StartOperation:output_type -> forestall.v1.StartOperationResponse
+	31,  // 217: forestall.v1.ControlPlane.ListOperations:output_type -> forestall.v1.ListOperationsResponse
+	33,  // 218: forestall.v1.ControlPlane.GetOperation:output_type -> forestall.v1.GetOperationResponse
+	35,  // 219: forestall.v1.ControlPlane.ApproveOperation:output_type -> forestall.v1.ApproveOperationResponse
+	37,  // 220: forestall.v1.ControlPlane.PauseOperation:output_type -> forestall.v1.PauseOperationResponse
+	39,  // 221: forestall.v1.ControlPlane.CancelOperation:output_type -> forestall.v1.CancelOperationResponse
+	41,  // 222: forestall.v1.ControlPlane.MarkOutcome:output_type -> forestall.v1.MarkOutcomeResponse
+	43,  // 223: forestall.v1.ControlPlane.ListModels:output_type -> forestall.v1.ListModelsResponse
+	45,  // 224: forestall.v1.ControlPlane.GetModel:output_type -> forestall.v1.GetModelResponse
+	47,  // 225: forestall.v1.ControlPlane.AddModel:output_type -> forestall.v1.AddModelResponse
+	49,  // 226: forestall.v1.ControlPlane.PromoteModel:output_type -> forestall.v1.PromoteModelResponse
+	51,  // 227: forestall.v1.ControlPlane.DemoteModel:output_type -> forestall.v1.DemoteModelResponse
+	53,  // 228: forestall.v1.ControlPlane.ListResources:output_type -> forestall.v1.ListResourcesResponse
+	55,  // 229: forestall.v1.ControlPlane.GetResource:output_type -> forestall.v1.GetResourceResponse
+	57,  // 230: forestall.v1.ControlPlane.ListNodes:output_type -> forestall.v1.ListNodesResponse
+	59,  // 231: forestall.v1.ControlPlane.GetNode:output_type -> forestall.v1.GetNodeResponse
+	61,  // 232: forestall.v1.ControlPlane.RemoveNode:output_type -> forestall.v1.RemoveNodeResponse
+	63,  // 233: forestall.v1.ControlPlane.PowerOnNode:output_type -> forestall.v1.PowerOnNodeResponse
+	65,  // 234: forestall.v1.ControlPlane.DiscardKeptFiles:output_type -> forestall.v1.DiscardKeptFilesResponse
+	67,  // 235: forestall.v1.ControlPlane.ListServers:output_type -> forestall.v1.ListServersResponse
+	69,  // 236: forestall.v1.ControlPlane.RemoveServer:output_type -> forestall.v1.RemoveServerResponse
+	71,  // 237: forestall.v1.ControlPlane.TransferLeadership:output_type -> forestall.v1.TransferLeadershipResponse
+	73,  // 238: forestall.v1.ControlPlane.RaiseFeatureVersion:output_type -> forestall.v1.RaiseFeatureVersionResponse
+	75,  // 239: forestall.v1.ControlPlane.Plan:output_type -> forestall.v1.PlanResponse
+	77,  // 240: forestall.v1.ControlPlane.Explain:output_type -> forestall.v1.ExplainResponse
+	79,  // 241: forestall.v1.ControlPlane.ListDecisions:output_type -> forestall.v1.ListDecisionsResponse
+	81,  // 242: forestall.v1.ControlPlane.ListHolds:output_type -> forestall.v1.ListHoldsResponse
+	83,  // 243: forestall.v1.ControlPlane.SetHold:output_type -> forestall.v1.SetHoldResponse
+	85,  // 244: forestall.v1.ControlPlane.LiftHold:output_type -> forestall.v1.LiftHoldResponse
+	87,  // 245: forestall.v1.ControlPlane.ClearStorm:output_type -> forestall.v1.ClearStormResponse
+	89,  // 246: forestall.v1.ControlPlane.CreateToken:output_type -> forestall.v1.CreateTokenResponse
+	91,  // 247: forestall.v1.ControlPlane.ListTokens:output_type -> forestall.v1.ListTokensResponse
+	93,  // 248: forestall.v1.ControlPlane.RevokeToken:output_type -> forestall.v1.RevokeTokenResponse
+	108, // 249: forestall.v1.ControlPlane.ListEvents:output_type -> forestall.v1.ListEventsResponse
+	95,  // 250: forestall.v1.ControlPlane.SaveSnapshot:output_type -> forestall.v1.SaveSnapshotResponse
+	97,  // 251: forestall.v1.ControlPlane.StageSnapshot:output_type -> forestall.v1.StageSnapshotResponse
+	99,  // 252: forestall.v1.ControlPlane.RestoreSnapshot:output_type -> forestall.v1.RestoreSnapshotResponse
+	103, // 253: forestall.v1.ControlPlane.AcceptGroup:output_type -> forestall.v1.AcceptGroupResponse
+	106, // 254: forestall.v1.ControlPlane.WaiveNode:output_type -> forestall.v1.WaiveNodeResponse
+	110, // 255: forestall.v1.ControlPlane.Watch:output_type -> forestall.v1.WatchResponse
+	112, // 256: forestall.v1.Enrollment.Enroll:output_type -> forestall.v1.EnrollResponse
+	121, // 257: forestall.v1.AgentLink.Connect:output_type -> forestall.v1.ConnectResponse
+	137, // 258: forestall.v1.AgentLink.Renew:output_type -> forestall.v1.RenewResponse
+	139, // 259: forestall.v1.AgentLink.KeepLeases:output_type -> forestall.v1.KeepLeasesResponse
+	4,   // 260: forestall.v1.AgentLink.FetchHistory:output_type -> forestall.v1.FetchHistoryResponse
+	141, // 261: forestall.v1.AgentPeer.Promise:output_type -> forestall.v1.PromiseResponse
+	143, // 262: forestall.v1.AgentPeer.Acquit:output_type -> forestall.v1.AcquitResponse
+	147, // 263: forestall.v1.AgentPeer.Stands:output_type -> forestall.v1.StandsResponse
+	145, // 264: forestall.v1.AgentPeer.BreakGlass:output_type -> forestall.v1.BreakGlassResponse
+	10,  // 265: forestall.v1.AgentPeer.GetReplication:output_type -> forestall.v1.GetReplicationResponse
+	201, // 266: forestall.v1.AgentPeer.ReleaseWatchdog:output_type -> forestall.v1.ReleaseWatchdogResponse
+	8,   // 267: forestall.v1.AgentPeer.GetMetrics:output_type -> forestall.v1.GetMetricsResponse
+	6,   // 268: forestall.v1.AgentPeer.GetGroupHistory:output_type -> forestall.v1.GetGroupHistoryResponse
+	2,   // 269: forestall.v1.AgentPeer.CheckAgent:output_type -> forestall.v1.CheckAgentResponse
+	208, // [208:270] is the sub-list for method output_type
+	146, // [146:208] is the sub-list for method input_type
+	146, // [146:146] is the sub-list for extension type_name
+	146, // [146:146] is the sub-list for extension extendee
+	0,   // [0:146] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_forestall_proto_init() }
@@ -11382,19 +11519,21 @@ func file_forestall_v1_forestall_proto_init() {
 	file_forestall_v1_heartbeat_proto_init()
 	file_forestall_v1_types_proto_init()
 	file_forestall_v1_watchdog_proto_init()
-	file_forestall_v1_forestall_proto_msgTypes[9].OneofWrappers = []any{}
-	file_forestall_v1_forestall_proto_msgTypes[107].OneofWrappers = []any{
+	file_forestall_v1_forestall_proto_msgTypes[11].OneofWrappers = []any{}
+	file_forestall_v1_forestall_proto_msgTypes[16].OneofWrappers = []any{}
+	file_forestall_v1_forestall_proto_msgTypes[24].OneofWrappers = []any{}
+	file_forestall_v1_forestall_proto_msgTypes[109].OneofWrappers = []any{
 		(*WatchResponse_Event)(nil),
 		(*WatchResponse_Score)(nil),
 		(*WatchResponse_Resync)(nil),
 	}
-	file_forestall_v1_forestall_proto_msgTypes[110].OneofWrappers = []any{
+	file_forestall_v1_forestall_proto_msgTypes[112].OneofWrappers = []any{
 		(*ConnectRequest_Hello)(nil),
 		(*ConnectRequest_Report)(nil),
 		(*ConnectRequest_Task)(nil),
 		(*ConnectRequest_Holding)(nil),
 	}
-	file_forestall_v1_forestall_proto_msgTypes[118].OneofWrappers = []any{
+	file_forestall_v1_forestall_proto_msgTypes[120].OneofWrappers = []any{
 		(*ConnectResponse_Assignment)(nil),
 		(*ConnectResponse_Task)(nil),
 		(*ConnectResponse_Ack)(nil),
@@ -11408,7 +11547,7 @@ func file_forestall_v1_forestall_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forestall_v1_forestall_proto_rawDesc), len(file_forestall_v1_forestall_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   151,
+			NumMessages:   154,
 			NumExtensions: 0,
 			NumServices:   4,
 		},

@@ -2389,6 +2389,7 @@ const (
 	AgentPeer_ReleaseWatchdog_FullMethodName = "/forestall.v1.AgentPeer/ReleaseWatchdog"
 	AgentPeer_GetMetrics_FullMethodName      = "/forestall.v1.AgentPeer/GetMetrics"
 	AgentPeer_GetGroupHistory_FullMethodName = "/forestall.v1.AgentPeer/GetGroupHistory"
+	AgentPeer_CheckAgent_FullMethodName      = "/forestall.v1.AgentPeer/CheckAgent"
 )
 
 // AgentPeerClient is the client API for AgentPeer service.
@@ -2417,6 +2418,8 @@ type AgentPeerClient interface {
 	// GetGroupHistory returns the agent's best metric history of a group. Only a server may call it,
 	// or for a cross-site group, a node of that group.
 	GetGroupHistory(ctx context.Context, in *GetGroupHistoryRequest, opts ...grpc.CallOption) (*GetGroupHistoryResponse, error)
+	// CheckAgent connects to other agents, and reports the agent's restrictions. Only a server may call it.
+	CheckAgent(ctx context.Context, in *CheckAgentRequest, opts ...grpc.CallOption) (*CheckAgentResponse, error)
 }
 
 type agentPeerClient struct {
@@ -2507,6 +2510,16 @@ func (c *agentPeerClient) GetGroupHistory(ctx context.Context, in *GetGroupHisto
 	return out, nil
 }
 
+func (c *agentPeerClient) CheckAgent(ctx context.Context, in *CheckAgentRequest, opts ...grpc.CallOption) (*CheckAgentResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CheckAgentResponse)
+	err := c.cc.Invoke(ctx, AgentPeer_CheckAgent_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // AgentPeerServer is the server API for AgentPeer service.
 // All implementations must embed UnimplementedAgentPeerServer
 // for forward compatibility.
@@ -2533,6 +2546,8 @@ type AgentPeerServer interface {
 	// GetGroupHistory returns the agent's best metric history of a group. Only a server may call it,
 	// or for a cross-site group, a node of that group.
 	GetGroupHistory(context.Context, *GetGroupHistoryRequest) (*GetGroupHistoryResponse, error)
+	// CheckAgent connects to other agents, and reports the agent's restrictions. Only a server may call it.
+	CheckAgent(context.Context, *CheckAgentRequest) (*CheckAgentResponse, error)
 	mustEmbedUnimplementedAgentPeerServer()
 }
 
@@ -2566,6 +2581,9 @@ func (UnimplementedAgentPeerServer) GetMetrics(context.Context, *GetMetricsReque
 }
 func (UnimplementedAgentPeerServer) GetGroupHistory(context.Context, *GetGroupHistoryRequest) (*GetGroupHistoryResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetGroupHistory not implemented")
+}
+func (UnimplementedAgentPeerServer) CheckAgent(context.Context, *CheckAgentRequest) (*CheckAgentResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method CheckAgent not implemented")
 }
 func (UnimplementedAgentPeerServer) mustEmbedUnimplementedAgentPeerServer() {}
 func (UnimplementedAgentPeerServer) testEmbeddedByValue()                   {}
@@ -2732,6 +2750,24 @@ func _AgentPeer_GetGroupHistory_Handler(srv interface{}, ctx context.Context, de
 	return interceptor(ctx, in, info, handler)
 }
 
+func _AgentPeer_CheckAgent_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CheckAgentRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AgentPeerServer).CheckAgent(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AgentPeer_CheckAgent_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AgentPeerServer).CheckAgent(ctx, req.(*CheckAgentRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // AgentPeer_ServiceDesc is the grpc.ServiceDesc for AgentPeer service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -2770,6 +2806,10 @@ var AgentPeer_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "GetGroupHistory",
 			Handler:    _AgentPeer_GetGroupHistory_Handler,
+		},
+		{
+			MethodName: "CheckAgent",
+			Handler:    _AgentPeer_CheckAgent_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

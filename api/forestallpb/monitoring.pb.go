@@ -456,7 +456,7 @@ func (*ListChecksRequest) Descriptor() ([]byte, []int) {
 // CheckResult is the result of one installation check.
 type CheckResult struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Check         string                 `protobuf:"bytes,1,opt,name=check,proto3" json:"check,omitempty"`   // ports, clocks, certificates, permissions, quorum or service
+	Check         string                 `protobuf:"bytes,1,opt,name=check,proto3" json:"check,omitempty"`   // such as ports, quorum or backups; see docs/reference/cluster.md
 	Status        string                 `protobuf:"bytes,2,opt,name=status,proto3" json:"status,omitempty"` // ok, warning or failed
 	Subject       string                 `protobuf:"bytes,3,opt,name=subject,proto3" json:"subject,omitempty"`
 	Detail        string                 `protobuf:"bytes,4,opt,name=detail,proto3" json:"detail,omitempty"`

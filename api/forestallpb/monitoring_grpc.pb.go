@@ -36,8 +36,8 @@ type MonitoringClient interface {
 	// ListScrapeTargets lists addresses that serve metrics. GET /v1/prometheus/{kind}
 	// returns them in the format of Prometheus HTTP service discovery.
 	ListScrapeTargets(ctx context.Context, in *ListScrapeTargetsRequest, opts ...grpc.CallOption) (*ListScrapeTargetsResponse, error)
-	// ListChecks checks the ports, clocks and certificates of servers and agents, and
-	// the placement of the voters. Without a leader, it checks only the servers.
+	// ListChecks checks the servers, agents and groups, and whether the cluster is ready for
+	// production. Without a leader, it checks only the servers.
 	ListChecks(ctx context.Context, in *ListChecksRequest, opts ...grpc.CallOption) (*ListChecksResponse, error)
 }
 
@@ -91,8 +91,8 @@ type MonitoringServer interface {
 	// ListScrapeTargets lists addresses that serve metrics. GET /v1/prometheus/{kind}
 	// returns them in the format of Prometheus HTTP service discovery.
 	ListScrapeTargets(context.Context, *ListScrapeTargetsRequest) (*ListScrapeTargetsResponse, error)
-	// ListChecks checks the ports, clocks and certificates of servers and agents, and
-	// the placement of the voters. Without a leader, it checks only the servers.
+	// ListChecks checks the servers, agents and groups, and whether the cluster is ready for
+	// production. Without a leader, it checks only the servers.
 	ListChecks(context.Context, *ListChecksRequest) (*ListChecksResponse, error)
 	mustEmbedUnimplementedMonitoringServer()
 }

@@ -11167,6 +11167,7 @@ type Protection struct {
 	CheckedAt     *timestamppb.Timestamp `protobuf:"bytes,380,opt,name=checked_at,json=checkedAt,proto3" json:"checked_at,omitempty"` // When the destination last ran its takeover check. Absent if none has.
 	Warning       string                 `protobuf:"bytes,381,opt,name=warning,proto3" json:"warning,omitempty"`                      // A finding that does not prevent a failover.
 	Environment   *ProtectionLevel       `protobuf:"bytes,382,opt,name=environment,proto3" json:"environment,omitempty"`              // The same for the loss of the active environment.
+	Pending       bool                   `protobuf:"varint,840,opt,name=pending,proto3" json:"pending,omitempty"`                     // The group is unprotected only until work that needs no operator has finished.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -11255,6 +11256,13 @@ func (x *Protection) GetEnvironment() *ProtectionLevel {
 		return x.Environment
 	}
 	return nil
+}
+
+func (x *Protection) GetPending() bool {
+	if x != nil {
+		return x.Pending
+	}
+	return false
 }
 
 // ProtectionLevel reports whether a group would survive the loss of its active environment.
@@ -14061,7 +14069,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06access\x18\x02 \x01(\tR\x06access\x12\x10\n" +
 	"\x03key\x18\x03 \x01(\tR\x03key\x122\n" +
-	"\x06issued\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x06issued\"\x9e\x02\n" +
+	"\x06issued\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x06issued\"\xb9\x02\n" +
 	"\n" +
 	"Protection\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\tR\x05state\x12\x14\n" +
@@ -14072,7 +14080,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\n" +
 	"checked_at\x18\xfc\x02 \x01(\v2\x1a.google.protobuf.TimestampR\tcheckedAt\x12\x19\n" +
 	"\awarning\x18\xfd\x02 \x01(\tR\awarning\x12@\n" +
-	"\venvironment\x18\xfe\x02 \x01(\v2\x1d.forestall.v1.ProtectionLevelR\venvironment\"\xa8\x01\n" +
+	"\venvironment\x18\xfe\x02 \x01(\v2\x1d.forestall.v1.ProtectionLevelR\venvironment\x12\x19\n" +
+	"\apending\x18\xc8\x06 \x01(\bR\apending\"\xa8\x01\n" +
 	"\x0fProtectionLevel\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\tR\x05state\x12\x14\n" +
 	"\x05guard\x18\x02 \x01(\tR\x05guard\x12\x16\n" +
