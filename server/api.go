@@ -13,6 +13,7 @@ import (
 	"github.com/forestall/forestall/server/internal/approvals"
 	"github.com/forestall/forestall/server/internal/auditor"
 	"github.com/forestall/forestall/server/internal/backend"
+	"github.com/forestall/forestall/server/internal/hostjoin"
 	"github.com/forestall/forestall/server/internal/membership"
 	"github.com/forestall/forestall/server/internal/monitoring"
 	"github.com/forestall/forestall/server/internal/trust"
@@ -25,6 +26,7 @@ type api struct {
 	*admission.Gate
 	*trust.Enrollment
 	*trust.Rotation
+	rpc.AdmissionBackend
 	*access.Authenticator
 	*approvals.Store
 	*auditor.Auditor
@@ -38,6 +40,7 @@ type api struct {
 // Package rpc registers a service only if the backend implements its interface, so a missing
 // method would otherwise go unnoticed.
 var _ interface {
+	rpc.AdmissionBackend
 	rpc.Backend
 	rpc.ConsoleBackend
 	rpc.CostBackend
@@ -59,6 +62,7 @@ func (s *Server) api() api {
 	return api{
 		Backend: backend.New(s.replica, backend.Config{Members: s.members, Revoked: s.access.IsRevoked, CrossSite: s.federation}),
 		Gate:    s.gate, Enrollment: s.enrollment, Rotation: s.rotation, Authenticator: s.access, Store: s.approvals, Auditor: s.audit,
+		AdmissionBackend:  &hostjoin.Service{Raft: s.node, CA: s.keys.Bundle, Servers: s.replica.Addresses, RemoveServer: s.members.RemoveServer},
 		FederationBackend: s.federation, members: s.members, webURL: s.cfg.webURL(),
 		monitoring: &monitoring.Service{
 			ID: s.cfg.ID, Raft: s.node, Agents: s.replica.Agents, Evidence: s.replica.Evidence, Gossip: s.gossip, Inbox: &s.replica.Inbox, Identity: s.keys.Identity, Peers: s.peers, Log: s.log,

@@ -46,6 +46,8 @@ type Client struct {
 	forestallpb.ControlPlaneClient
 	Agent      forestallpb.AgentLinkClient
 	Enrollment forestallpb.EnrollmentClient
+	// HostAdmission has the calls for host tokens.
+	HostAdmission forestallpb.HostAdmissionClient
 	// Console has the calls for sign-in, API tokens, summaries and history.
 	Console forestallpb.ConsoleClient
 	// Scoring has the calls that train and select the scoring model.
@@ -114,6 +116,7 @@ func Dial(cfg Config) (*Client, error) {
 		ControlPlaneClient: forestallpb.NewControlPlaneClient(conn),
 		Agent:              forestallpb.NewAgentLinkClient(conn),
 		Enrollment:         forestallpb.NewEnrollmentClient(conn),
+		HostAdmission:      forestallpb.NewHostAdmissionClient(conn),
 		Console:            forestallpb.NewConsoleClient(conn),
 		Scoring:            forestallpb.NewScoringClient(conn),
 		Fleet:              forestallpb.NewFleetClient(conn),

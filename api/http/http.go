@@ -144,6 +144,7 @@ func New(cfg Config) (*Handler, error) {
 		forestallpb.RegisterScoringHandler(context.Background(), gateway, conn),
 		forestallpb.RegisterDiscoveryHandler(context.Background(), gateway, conn),
 		forestallpb.RegisterDiagnosticsHandler(context.Background(), gateway, conn),
+		forestallpb.RegisterHostAdmissionHandler(context.Background(), gateway, conn),
 		forestallpb.RegisterFleetHandler(context.Background(), gateway, conn),
 		forestallpb.RegisterForecastsHandler(context.Background(), gateway, conn),
 		forestallpb.RegisterCostHandler(context.Background(), gateway, conn),

@@ -181,6 +181,7 @@ var rules = map[string]rule{
 
 	forestallpb.Discovery_DiscoverWorkloads_FullMethodName: {need: Operator, where: leader},
 	forestallpb.Discovery_ListWorkloads_FullMethodName:     {need: Operator, where: leader},
+	forestallpb.Discovery_ProposeGroup_FullMethodName:      {need: Operator, where: leader},
 	forestallpb.Forecasts_ListForecasts_FullMethodName:     {need: Viewer, where: leader},
 
 	forestallpb.Diagnostics_GetLogs_FullMethodName:          {need: Operator, where: leader}, // logs may contain secrets
@@ -215,6 +216,10 @@ var rules = map[string]rule{
 	forestallpb.EnvironmentMoves_ListEnvironmentMoves_FullMethodName:  {need: Viewer, where: unlessStale},
 
 	forestallpb.Enrollment_Enroll_FullMethodName: {need: noAuth, where: leader, write: true},
+
+	forestallpb.HostAdmission_CreateHostToken_FullMethodName: {need: Admin, where: leader, write: true},
+	forestallpb.HostAdmission_AdmitHost_FullMethodName:       {need: noAuth, where: leader, write: true},
+	forestallpb.HostAdmission_WithdrawHost_FullMethodName:    {need: noAuth, where: leader, write: true},
 
 	forestallpb.AgentLink_Connect_FullMethodName:      {need: agentOnly},
 	forestallpb.AgentLink_FetchHistory_FullMethodName: {need: agentOnly},

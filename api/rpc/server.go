@@ -103,6 +103,9 @@ func New(cfg Config) (*grpc.Server, *health.Server) {
 	if b, ok := cfg.Backend.(MoveBackend); ok {
 		forestallpb.RegisterEnvironmentMovesServer(s, moveService{mover: b.Moves(), withHomeDatacenter: i.withHomeDatacenter})
 	}
+	if b, ok := cfg.Backend.(AdmissionBackend); ok {
+		forestallpb.RegisterHostAdmissionServer(s, hostAdmission{backend: b})
+	}
 	if i.security != nil {
 		forestallpb.RegisterSecurityServer(s, newSecurity(cfg.Backend, i.security))
 	}

@@ -17,7 +17,7 @@ import (
 func joinCluster(ctx context.Context, args []string) (err error) {
 	cfg := agent.DefaultConfig()
 	h := &setup.Host{Role: "agent", Out: os.Stdout}
-	fs := h.Flags("join", "node", "/var/lib/forestall-agent")
+	fs := h.Flags("join", "node", setup.AgentDataDir)
 	fs.IntVar(&cfg.Slots, "slots", cfg.Slots, "maximum number of resources on this node")
 	fs.StringVar(&cfg.WorkloadUser, "workload-user", "", "user that runs workloads whose spec names none (default "+setup.WorkloadUser+")")
 	fs.StringVar(&cfg.OTLP, "otlp", "", "loopback host:port that accepts OTLP metrics, such as localhost:4317")

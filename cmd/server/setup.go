@@ -34,10 +34,11 @@ type installation struct {
 	cfg     server.Config
 	cluster string
 	port    int
+	login   setup.Files // root's contexts before bootstrap
 }
 
 func (in *installation) flags(command string) *flag.FlagSet {
-	flags := in.Flags(command, "id", "/var/lib/forestall")
+	flags := in.Flags(command, "id", setup.ServerDataDir)
 	flags.IntVar(&in.port, "port", setup.APIPort, "port for Raft and the API")
 	flags.Func("failure-domain", "location of this server, from largest to smallest: `REGION,SITE`", func(s string) error {
 		in.cfg.FailureDomain = strings.Split(s, ",")
@@ -100,11 +101,12 @@ func (in *installation) load() (err error) {
 }
 
 // create sets up a new server. obtain provides its certificates. The configuration file
-// is written last, so its presence marks a complete setup.
-func (in *installation) create(ctx context.Context, obtain func(context.Context) error) error {
+// is written last, so its presence marks a complete setup. After a failure, it removes what it has created.
+func (in *installation) create(ctx context.Context, obtain func(context.Context) error) (err error) {
 	c := &in.cfg
 	c.ID, c.DataDir, c.TLSDir = forestall.ServerID(in.Name), in.DataDir, filepath.Join(filepath.Dir(in.Config), "tls")
 	c.Listen, c.Advertise, c.Gossip, c.Servers = in.Bind(in.port), setup.HostPort(in.Address, in.port), in.Gossip(), in.Servers
+	c.GossipAdvertise = in.GossipAdvertise()
 	if err := c.Check(); err != nil {
 		return usageError{err}
 	}
@@ -112,16 +114,22 @@ func (in *installation) create(ctx context.Context, obtain func(context.Context)
 		return err
 	}
 	for _, dir := range []string{c.DataDir, c.TLSDir} {
-		if err := os.MkdirAll(dir, 0o700); err != nil {
-			return err
-		}
 		entries, err := os.ReadDir(dir)
-		if err != nil {
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 		if slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() != "lost+found" }) {
 			return fmt.Errorf("%s is not empty; restore %s to keep an earlier server, or move the directory away", dir, in.Config)
 		}
+	}
+	before := setup.NoteFiles(c.DataDir, c.TLSDir, in.Config)
+	defer func() {
+		if err != nil {
+			err = errors.Join(err, in.login.Restore(), before.Restore())
+		}
+	}()
+	if err := errors.Join(os.MkdirAll(c.DataDir, 0o700), os.MkdirAll(c.TLSDir, 0o700)); err != nil {
+		return err
 	}
 	chown := func() error { return nil }
 	if in.SystemWide() {
@@ -134,7 +142,7 @@ func (in *installation) create(ctx context.Context, obtain func(context.Context)
 	if err := obtain(ctx); err != nil {
 		return err
 	}
-	if err := in.WriteConfig(c, "schema", "id", "data_dir", "tls_dir", "listen", "advertise", "gossip", "join", "servers", "failure_domain"); err != nil {
+	if err := in.WriteConfig(c, "schema", "id", "data_dir", "tls_dir", "listen", "advertise", "gossip", "gossip_advertise", "join", "servers", "failure_domain"); err != nil {
 		return err
 	}
 	return chown()
@@ -158,10 +166,7 @@ func (in *installation) join(ctx context.Context) error {
 	if slices.ContainsFunc(status.GetServers(), func(s *forestallpb.Server) bool { return s.GetId() == in.Name }) {
 		err = fmt.Errorf("the cluster already has a server %s; choose another -id, and use a new token", in.Name)
 	}
-	if err != nil {
-		return errors.Join(err, os.RemoveAll(in.cfg.TLSDir))
-	}
-	return nil
+	return err
 }
 
 // bootstrap creates the CA and the Raft log. It runs the server once for that, so that
@@ -171,10 +176,12 @@ func (in *installation) bootstrap(ctx context.Context) error {
 	if err := forestall.CheckName("-cluster", in.cluster); err != nil {
 		return usageError{err}
 	}
-	contexts := cmp.Or(client.ContextFile(os.Getenv), "/root/.config/forestall/config.yaml") // cloud-init sets no HOME
-	if dir := filepath.Join(filepath.Dir(contexts), in.cluster); setup.Exists(dir) {
-		return fmt.Errorf("%s holds credentials for another cluster of this name; move it away, or choose another -cluster", dir)
+	contexts := cmp.Or(client.ContextFile(os.Getenv), setup.RootContexts)
+	credentials := filepath.Join(filepath.Dir(contexts), in.cluster)
+	if setup.Exists(credentials) {
+		return fmt.Errorf("%s holds credentials for another cluster of this name; move it away, or choose another -cluster", credentials)
 	}
+	in.login = setup.NoteFiles(contexts, credentials)
 	if err := in.createTrust(); err != nil {
 		return err
 	}
@@ -192,7 +199,7 @@ func (in *installation) bootstrap(ctx context.Context) error {
 		err = in.saveAdmin(contexts)
 	}
 	if err != nil {
-		return fmt.Errorf("%w; empty %s and %s before the next attempt", err, in.cfg.TLSDir, in.cfg.DataDir)
+		return err
 	}
 	fmt.Printf("created cluster %s; the admin credentials are in %s\n", in.cluster, filepath.Dir(contexts))
 	return nil

@@ -197,6 +197,9 @@ func (t *tx) clearStorm(c ClearStorm) error {
 	return nil
 }
 
+// RoleHost is the role of a token that several hosts exchange for single-use tokens (docs/adr/0373).
+const RoleHost = "host"
+
 func (t *tx) putToken(c PutToken) error {
 	tok := c.Token
 	if err := checkID("id", tok.ID); err != nil {
@@ -214,7 +217,7 @@ func (t *tx) putToken(c PutToken) error {
 		return badField("id", tok.ID, "use another name; this one is reserved for the cluster's initial admin")
 	case len(tok.Hash) != sha256.Size:
 		return badField("hash", fmt.Sprintf("%d bytes", len(tok.Hash)), "send the SHA-256 of the secret")
-	case tok.Role != "agent" && tok.Role != "server" && tok.Role != RoleDatacenter && !isUser:
+	case tok.Role != "agent" && tok.Role != "server" && tok.Role != RoleDatacenter && (tok.Role != RoleHost || !t.Has(PositiveProof)) && !isUser:
 		return badField("role", tok.Role, "use agent, server, or one of the user roles "+strings.Join(forestall.UserRoles, ", "))
 	case !tok.ExpiresAt.After(t.now):
 		return badField("expires_at", tok.ExpiresAt.UTC().Format(time.RFC3339), "use a future time; the cluster time is "+t.now.Format(time.RFC3339))

@@ -312,6 +312,7 @@ var commandFeatures = []commandFeature{
 	field(PositiveProof, func(c AssumeGroup) bool { return hasDefaultRestart(c.State.Group) }),
 	field(PositiveProof, func(c NoteHoldings) bool { return c.Holdings.LeasesComplete || len(c.Holdings.Leases) > 0 }),
 	command[NoteTraffic](PositiveProof),
+	field(PositiveProof, func(c PutToken) bool { return c.Token.Role == RoleHost }),
 	command[Scale](PositiveProof), command[PutDemand](PositiveProof),
 	field(PositiveProof, func(c ImportGroups) bool { return slices.ContainsFunc(c.Transfer.Resources, hasTraffic) }),
 	field(PositiveProof, func(c AssumeGroup) bool { return slices.ContainsFunc(c.State.Resources, hasTraffic) }),

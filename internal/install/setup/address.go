@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/forestall/forestall/internal/spec/conf"
 )
 
 // Default ports.
@@ -38,18 +41,38 @@ func (h *Host) addServers(list string) error {
 	return nil
 }
 
-func (h *Host) chooseAddress(ctx context.Context) (err error) {
-	if h.Address == "" {
-		h.Address, err = h.detectAddress(ctx)
-		return err
-	}
+// ChooseAddress checks Address, or detects it. Debian maps a host's own name to a loopback address,
+// so that name is replaced by the host's IP address wherever this host uses it itself.
+func (h *Host) ChooseAddress(ctx context.Context) (err error) {
 	if _, _, err := net.SplitHostPort(h.Address); err == nil {
 		return fmt.Errorf("-address %s: leave out the port", h.Address)
 	}
-	h.Address = strings.Trim(h.Address, "[]")
-	// A server listens on all interfaces, but workloads listen on the agent's address.
-	if err := CheckAddress(ctx, h.Address); err != nil && (h.Role == "agent" || !errors.Is(err, ErrLoopbackName)) {
-		return fmt.Errorf("-address: %w", err)
+	if h.Address = strings.Trim(h.Address, "[]"); h.Address != "" {
+		err = CheckAddress(ctx, h.Address)
+	}
+	switch {
+	case h.Address == "":
+		if h.Address, err = h.detectAddress(ctx); err != nil {
+			return err
+		}
+	case !errors.Is(err, ErrLoopbackName):
+		if err != nil {
+			return fmt.Errorf("-address: %w", err)
+		}
+	case h.Role == "server": // it listens on all interfaces, and only gossip needs an IP address
+		h.gossipIP, _ = h.detectAddress(ctx) // without one, gossip chooses a private address
+	default: // workloads listen on the agent's address
+		ip, undetected := h.detectAddress(ctx)
+		if undetected != nil {
+			return fmt.Errorf("-address: %w", err)
+		}
+		fmt.Fprintf(h.Out, "%s is a loopback address on this host, so its address %s is used\n", h.Address, ip)
+		h.Address = ip
+	}
+	for i, server := range h.Servers {
+		if host, port, _ := net.SplitHostPort(server); errors.Is(CheckAddress(ctx, host), ErrLoopbackName) {
+			h.Servers[i] = net.JoinHostPort(cmp.Or(h.installedAddress(), h.gossipIP, h.Address), port)
+		}
 	}
 	return nil
 }
@@ -60,21 +83,42 @@ var ErrLoopbackName = errors.New("workloads would be unreachable; map the name t
 
 // CheckAddress returns an error if host is unsuitable as this host's advertised address.
 func CheckAddress(ctx context.Context, host string) error {
-	ips, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+	found, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 	switch {
 	case err != nil:
 		return fmt.Errorf("%w; add the name to DNS or /etc/hosts, or use the IP address", err)
-	case ips[0].Unmap().IsUnspecified():
+	case found[0].Unmap().IsUnspecified():
 		return fmt.Errorf("other hosts cannot connect to %s; use one of this host's addresses", host)
-	case ips[0].IsLoopback() && host != "localhost" && net.ParseIP(host) == nil:
-		return fmt.Errorf("%s resolves to %s on this host, so %w", host, ips[0].Unmap(), ErrLoopbackName)
+	case found[0].IsLoopback() && host != "localhost" && net.ParseIP(host) == nil:
+		return fmt.Errorf("%s resolves to %s on this host, so %w", host, found[0].Unmap(), ErrLoopbackName)
 	}
 	return nil
 }
 
-// detectAddress returns the source address of the route to a server, or else the host's
-// only address.
+// installedAddress returns the IP address that this host's server or agent already uses, if any.
+func (h *Host) installedAddress() string {
+	for _, name := range []string{"server.yaml", "agent.yaml"} {
+		var other struct {
+			Gossip     string `json:"gossip"`
+			Advertised string `json:"gossip_advertise"`
+		}
+		path := filepath.Join(filepath.Dir(h.Config), name)
+		if data, err := os.ReadFile(path); err != nil || conf.DecodeKnown(path, data, &other) != nil {
+			continue
+		}
+		if at, err := netip.ParseAddrPort(cmp.Or(other.Advertised, other.Gossip)); err == nil && !at.Addr().IsLoopback() && IsLocal(at.Addr()) {
+			return at.Addr().String()
+		}
+	}
+	return ""
+}
+
+// detectAddress returns the address of this host's other role, or else the source address of the
+// route to a server, or else the only address that other hosts can reach.
 func (h *Host) detectAddress(ctx context.Context) (string, error) {
+	if ip := h.installedAddress(); ip != "" {
+		return ip, nil
+	}
 	var errs []error
 	for _, server := range h.Servers {
 		conn, err := new(net.Dialer).DialContext(ctx, "udp", server) // sends nothing
@@ -90,9 +134,15 @@ func (h *Host) detectAddress(ctx context.Context) (string, error) {
 	if len(errs) > 0 && len(errs) == len(h.Servers) {
 		return "", fmt.Errorf("-servers: %w", errors.Join(errs...))
 	}
-	all := slices.DeleteFunc(localAddresses(), func(ip netip.Addr) bool { return !ip.IsGlobalUnicast() })
+	all := externalAddresses()
 	if slices.ContainsFunc(all, netip.Addr.Is4) {
 		all = slices.DeleteFunc(all, netip.Addr.Is6)
+	}
+	if name, err := os.Hostname(); err == nil && len(all) > 1 {
+		named, _ := net.DefaultResolver.LookupNetIP(ctx, "ip", name) // the name need not resolve
+		if i := slices.IndexFunc(named, func(ip netip.Addr) bool { return slices.Contains(all, ip.Unmap()) }); i >= 0 {
+			return named[i].Unmap().String(), nil
+		}
 	}
 	if len(all) != 1 {
 		return "", fmt.Errorf("-address is required, because this host has %d network addresses: %v", len(all), all)
@@ -100,8 +150,28 @@ func (h *Host) detectAddress(ctx context.Context) (string, error) {
 	return all[0].String(), nil
 }
 
-func localAddresses() (all []netip.Addr) {
-	addresses, _ := net.InterfaceAddrs() // without them, the user must give an address
+// guestNetworks are the prefixes of the interfaces that container engines and libvirt create.
+var guestNetworks = []string{"docker", "br-", "podman", "cni", "virbr", "lxcbr", "lxdbr"}
+
+// externalAddresses returns the addresses at which other hosts may reach this one.
+func externalAddresses() (all []netip.Addr) {
+	links, _ := net.Interfaces() // without them, the user must give an address
+	for _, link := range links {
+		guests := slices.ContainsFunc(guestNetworks, func(prefix string) bool { return strings.HasPrefix(link.Name, prefix) })
+		if addresses, err := link.Addrs(); err == nil && link.Flags&net.FlagUp != 0 && !guests {
+			all = append(all, ips(addresses)...)
+		}
+	}
+	return slices.DeleteFunc(all, func(ip netip.Addr) bool { return !ip.IsGlobalUnicast() })
+}
+
+// IsLocal reports whether ip belongs to this host.
+func IsLocal(ip netip.Addr) bool {
+	addresses, _ := net.InterfaceAddrs() // without them, only loopback addresses count
+	return ip.IsLoopback() || slices.Contains(ips(addresses), ip.Unmap())
+}
+
+func ips(addresses []net.Addr) (all []netip.Addr) {
 	for _, a := range addresses {
 		if p, err := netip.ParsePrefix(a.String()); err == nil {
 			all = append(all, p.Addr())
@@ -114,7 +184,7 @@ func localAddresses() (all []netip.Addr) {
 // otherwise all interfaces, which suits host names and NAT.
 func (h *Host) Bind(port int) string {
 	ip, _ := netip.ParseAddr(h.Address) // the zero value is not local
-	if h.Address == "localhost" || ip.IsLoopback() || slices.Contains(localAddresses(), ip) {
+	if h.Address == "localhost" || IsLocal(ip) {
 		return HostPort(h.Address, port)
 	}
 	return HostPort("0.0.0.0", port)
@@ -131,6 +201,15 @@ func (h *Host) Gossip() string {
 		}
 	}
 	return h.Bind(GossipPort)
+}
+
+// GossipAdvertise returns the gossip address to advertise, or "" if the default is right.
+func (h *Host) GossipAdvertise() string {
+	if h.gossipIP == "" {
+		return ""
+	}
+	_, port, _ := net.SplitHostPort(h.Gossip())
+	return net.JoinHostPort(h.gossipIP, port)
 }
 
 func available(address string) error {

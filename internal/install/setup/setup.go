@@ -20,8 +20,15 @@ import (
 	"github.com/forestall/forestall/internal/net/tlsx"
 )
 
-// ConfigDir is where the systemd units expect the configuration files.
-const ConfigDir = "/etc/forestall"
+// Where the systemd units expect their files.
+const (
+	ConfigDir     = "/etc/forestall"
+	ServerDataDir = "/var/lib/forestall"
+	AgentDataDir  = "/var/lib/forestall-agent"
+)
+
+// RootContexts is the CLI's file of contexts where HOME is not set, as under cloud-init.
+const RootContexts = "/root/.config/forestall/config.yaml"
 
 // Host describes the server or agent to set up.
 type Host struct {
@@ -36,6 +43,7 @@ type Host struct {
 	Out     io.Writer
 
 	gossipPort int
+	gossipIP   string // set if Address is a name that this host maps to a loopback address
 	tokenFile  string
 	joins      bool
 	noStart    bool
@@ -90,12 +98,17 @@ func (h *Host) Parse(ctx context.Context, fs *flag.FlagSet, args []string) (err 
 		return nil
 	}
 	if h.Name == "" {
-		if h.Name, err = os.Hostname(); err != nil {
+		if h.Name, err = DefaultName(); err != nil {
 			return err
 		}
-		h.Name = strings.ReplaceAll(strings.ToLower(h.Name), "_", "-")
 	}
-	return h.chooseAddress(ctx)
+	return h.ChooseAddress(ctx)
+}
+
+// DefaultName returns the host name in the form of a name in the cluster.
+func DefaultName() (string, error) {
+	name, err := os.Hostname()
+	return strings.ReplaceAll(strings.ToLower(name), "_", "-"), err
 }
 
 func (h *Host) readToken() (err error) {

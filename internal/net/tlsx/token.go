@@ -31,11 +31,14 @@ func NewToken(id string, caPEM []byte) (JoinToken, error) {
 	if err != nil {
 		return JoinToken{}, err
 	}
+	return JoinToken{ID: id, Secret: NewSecret(), CAHash: hash}, nil
+}
+
+// NewSecret generates a value for JoinToken.Secret.
+func NewSecret() string {
 	secret := make([]byte, 32)
-	if _, err := rand.Read(secret); err != nil {
-		return JoinToken{}, fmt.Errorf("generate a secret: %w", err)
-	}
-	return JoinToken{ID: id, Secret: strings.ToLower(secrets.EncodeToString(secret)), CAHash: hash}, nil
+	_, _ = rand.Read(secret) // never fails
+	return strings.ToLower(secrets.EncodeToString(secret))
 }
 
 // ParseToken reads what String wrote; surrounding space is allowed. Its errors

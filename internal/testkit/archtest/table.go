@@ -25,7 +25,7 @@ const (
 	situation = planning + planner + "situation "
 
 	// serverIdentity manages servers, certificates and users.
-	serverIdentity = "server/internal/trust server/internal/membership server/internal/auditor server/internal/access server/internal/approvals "
+	serverIdentity = "server/internal/trust server/internal/hostjoin server/internal/membership server/internal/auditor server/internal/access server/internal/approvals "
 	// serverTop uses both the parts that run a log and serverIdentity.
 	serverTop = "server server/internal/federation server/internal/monitoring "
 )

@@ -16,6 +16,7 @@ import (
 	"github.com/forestall/forestall/internal/net/tlsx"
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/hostjoin"
 	"github.com/forestall/forestall/server/internal/keyring"
 	"github.com/forestall/forestall/server/internal/trust"
 )
@@ -104,7 +105,7 @@ func (ms *Members) ExposedTo(keys keyring.Ring) (ids []string) {
 }
 
 // RemoveServer removes a server and its join record, so that it is not added again
-// while it is still running. It needs a new token to rejoin.
+// while it is still running. It needs a new token to rejoin. Its host's login is revoked too.
 func (ms *Members) RemoveServer(ctx context.Context, w rpc.Write, id forestall.ServerID) error {
 	if w.ValidateOnly {
 		return nil
@@ -114,6 +115,10 @@ func (ms *Members) RemoveServer(ctx context.Context, w rpc.Write, id forestall.S
 		if joinedWith(t, id) {
 			forget = append(forget, fsm.DeleteToken{ID: t.ID})
 		}
+	}
+	// A server that removes itself rejoins, and a host that leaves needs its login until the end.
+	if login, ok := hostjoin.Login(ms.Raft.State(), string(id)); ok && w.Caller.Name != string(id) && w.Caller.Name != login {
+		forget = append(forget, fsm.DeleteToken{ID: login})
 	}
 	if len(forget) > 0 {
 		if _, err := ms.Raft.Change(ctx, w, forget...); err != nil {

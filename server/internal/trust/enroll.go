@@ -72,6 +72,9 @@ func (e *Enrollment) Enroll(ctx context.Context, from string, req *forestallpb.E
 		e.Log.Warn("join refused", "reason", "unknown token", "peer", from)
 		return nil, fmt.Errorf("join token: %w: the token is mistyped, revoked or from another cluster; create a new one: forestall token create", forestall.ErrPermissionDenied)
 	}
+	if j.Role == fsm.RoleHost {
+		return nil, fmt.Errorf("join token: %w: this is a host token; use it with forestall join", forestall.ErrPermissionDenied)
+	}
 	id := tlsx.Identity{Role: j.Role, Name: req.GetName()}
 	if person := slices.Contains(forestall.UserRoles, j.Role); person {
 		id = tlsx.Identity{Role: tlsx.RoleOperator, Access: j.Role, Name: j.ID}

@@ -6,6 +6,7 @@ import { useStatus } from "../api/queries";
 import { Loaded, NodeLink, Page, Panel, Status } from "../components/basics";
 import { Checks } from "../components/Checks";
 import { DataTable } from "../components/DataTable";
+import { AddHosts } from "./AddHosts";
 import { EnvironmentLink, fencingOf, labelsOf, statusOf, useNodes } from "./parts";
 
 const percent = (used = 0, total = 0) => total > 0 && `${Math.round((100 * used) / total)}%`;
@@ -17,14 +18,14 @@ export default function Nodes() {
     <Page title="Nodes">
       <EnvironmentNotices />
       <Holds holds={holds?.filter((hold) => hold.scope === "node" || hold.scope === "environment")} />
-      <Panel title="Agents">
+      <Panel title="Agents" actions={<AddHosts />}>
         <Loaded query={query}>
           {({ nodes }) => (
             <DataTable
               name="Node list"
               rowKey={(n) => n.id}
               rows={nodes?.toSorted((a, b) => Number(!!a.connected) - Number(!!b.connected))}
-              empty="No agent has joined. Create a join token with forestall token create --environment NAME, then run forestall-agent join with it."
+              empty="No agent has joined. Use Add hosts to get the command for a host."
               columns={{
                 Node: (n) => (
                   <>

@@ -24,14 +24,24 @@ import (
 func TokenCommand(env *cli.Env) *cobra.Command {
 	var role, name string
 	var ttl time.Duration
-	create := &cobra.Command{Use: "create", Short: "Create a single-use join token for an agent, a server or a user", Example: "  forestall token create --role agent --environment west --ttl 1h\n  forestall token create --role viewer --name ann > ann.token"}
-	create.Flags().StringVar(&role, "role", "agent", "agent, server, or a user role: "+strings.Join(forestall.UserRoles, ", "))
+	create := &cobra.Command{Use: "create", Short: "Create a join token for several hosts, or for one agent, server or user", Example: "  forestall token create --role host --hosts 4\n  forestall token create --role agent --environment west --ttl 1h\n  forestall token create --role viewer --name ann > ann.token"}
+	create.Flags().StringVar(&role, "role", "agent", "host (for forestall join), agent, server, or a user role: "+strings.Join(forestall.UserRoles, ", "))
 	create.Flags().StringVar(&name, "name", "", "user name; required for user roles")
-	environments := create.Flags().StringSlice("environment", nil, "`ENVIRONMENT` of the agent's node, or those to which a user's role is limited")
+	environments := create.Flags().StringSlice("environment", nil, "`ENVIRONMENT` of the agent's node or of the hosts, or those to which a user's role is limited")
 	groups := create.Flags().StringSlice("group", nil, "limit a user's role to this `GROUP`; repeatable, and * matches any text")
 	create.Flags().DurationVar(&ttl, "ttl", time.Hour, "time until the token expires")
+	hosts := create.Flags().Int32("hosts", 1, "how many hosts may join; only for the role host")
 	create.RunE = func(cmd *cobra.Command, _ []string) error {
+		switch {
+		case role != "host" && cmd.Flag("hosts").Changed:
+			return cli.Usagef("--hosts needs --role host")
+		case role == "host" && (name != "" || len(*groups) > 0):
+			return cli.Usagef("--name and --group are only for user roles")
+		}
 		return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+			if role == "host" {
+				return createHostToken(ctx, env, c, *hosts, strings.Join(*environments, ","), ttl)
+			}
 			req := &forestallpb.CreateTokenRequest{Role: role, Name: name, Groups: *groups, Environments: *environments, Ttl: durationpb.New(ttl), RequestId: rand.Text()}
 			if !slices.Contains(forestall.UserRoles, role) {
 				req.Environment, req.Environments = strings.Join(*environments, ","), nil

@@ -1,0 +1,45 @@
+import { Button, Code, NumberInput, Stack, Text } from "@mantine/core";
+import { useMutation } from "@tanstack/react-query";
+import { useState } from "react";
+import { Action } from "../actions/Action";
+import { api, call } from "../api/client";
+import { Notice } from "../components/basics";
+
+export const AddHosts = () => (
+  <Action name="Add hosts" subject="this cluster" role="admin">
+    <HostToken />
+  </Action>
+);
+
+function HostToken() {
+  const [hosts, setHosts] = useState(1);
+  const create = useMutation({
+    mutationFn: () => call(api.POST("/v1/host-tokens", { body: { hosts, ttl: "3600s" } })),
+  });
+  if (create.data)
+    return (
+      <Stack>
+        <Text>Install the package on each host, and run this as root within an hour. It is not shown again.</Text>
+        <Code block>forestall join &apos;{create.data.secret}&apos;</Code>
+        {!!create.data.servers && (
+          <Notice tone="warn">Hosts that become servers with admin access: {create.data.servers}.</Notice>
+        )}
+      </Stack>
+    );
+  return (
+    <Stack>
+      <NumberInput
+        label="Number of hosts"
+        min={1}
+        max={1000}
+        allowDecimal={false}
+        value={hosts}
+        onChange={(value) => setHosts(Number(value))}
+      />
+      {create.error && <Notice tone="bad">{create.error.message}</Notice>}
+      <Button loading={create.isPending} onClick={() => create.mutate()}>
+        Create token
+      </Button>
+    </Stack>
+  );
+}
