@@ -52,6 +52,7 @@ require (
 require (
 	github.com/kdomanski/iso9660 v0.4.0
 	github.com/redis/go-redis/v9 v9.24.0
+	github.com/wneessen/go-mail v0.8.1
 	github.com/xdg-go/stringprep v1.0.4
 )
 

@@ -1,0 +1,128 @@
+package receiver
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"net"
+	netmail "net/mail"
+	"net/url"
+	"strings"
+
+	"github.com/wneessen/go-mail"
+
+	"github.com/forestall/forestall/internal/net/netallow"
+)
+
+// mailOptions holds the query of an smtp:// or smtps:// URL.
+type mailOptions struct {
+	to         []string
+	from       string
+	requireTLS bool
+}
+
+func parseMail(u *url.URL) (o mailOptions, _ error) {
+	query, err := url.ParseQuery(strings.ReplaceAll(u.RawQuery, "+", "%2B")) // as in ops+db@example.com
+	if err != nil || strings.Trim(u.Path, "/")+u.Fragment != "" {
+		return o, invalid("url", "use smtp://[USER@]HOST[:PORT]?to=ADDRESS[,ADDRESS], with special characters percent-encoded")
+	}
+	for key, values := range query {
+		list, err := netmail.ParseAddressList(strings.Join(values, ","))
+		switch {
+		case key == "tls" && len(values) == 1 && values[0] == "required":
+			o.requireTLS = true
+		case key != "to" && key != "from":
+			return o, invalid("url", "use only the parameters to, from and tls=required")
+		case err != nil, len(list) == 0, key == "from" && len(list) > 1:
+			return o, invalid("url", "set %s to a mail address, such as ops@example.com", key)
+		case key == "from":
+			o.from = list[0].String()
+		default:
+			for _, a := range list {
+				o.to = append(o.to, a.Address)
+			}
+		}
+	}
+	if len(o.to) == 0 {
+		return o, invalid("url", "add the recipient, as in ?to=ops@example.com")
+	}
+	if user, err := netmail.ParseAddress(u.User.Username()); err == nil {
+		o.from = cmp.Or(o.from, user.String())
+	}
+	o.from = cmp.Or(o.from, "forestall"+o.to[0][strings.LastIndexByte(o.to[0], '@'):])
+	return o, nil
+}
+
+func (t *Target) normalizeMail(u *url.URL) error {
+	if password, ok := u.User.Password(); ok {
+		if t.Secret != "" {
+			return invalid("secret", "omit it; the URL already contains a password")
+		}
+		t.Secret, u.User = password, url.User(u.User.Username())
+	}
+	switch user := u.User.Username(); {
+	case user == "" && t.Secret != "":
+		return invalid("url", "add the user who logs in with the password, as in smtp://USER@HOST:587")
+	case user != "" && t.Secret == "":
+		return invalid("secret", "give the user's password")
+	}
+	_, err := parseMail(u)
+	return err
+}
+
+func composeMail(o mailOptions, m Message) (*mail.Msg, error) {
+	t, msg := m.text(), mail.NewMsg(mail.WithNoDefaultUserAgent())
+	msg.Subject(t.heading(m.Cluster))
+	msg.SetMessageIDWithValue(m.id() + "@forestall.invalid")
+	msg.SetGenHeader("Auto-Submitted", "auto-generated") // prevents automatic replies (RFC 3834)
+	msg.SetBodyString(mail.TypeTextPlain, t.title+"\n\n"+t.body())
+	return msg, errors.Join(msg.From(o.from), msg.To(o.to...))
+}
+
+// sendMail logs in only over TLS with a verified certificate. Without a login, a CA or tls=required it uses
+// STARTTLS if the server offers it, and accepts any certificate: the alternative would be plain text (RFC 7435).
+func sendMail(ctx context.Context, t Target, u *url.URL, m Message) error {
+	o, err := parseMail(u)
+	if err != nil {
+		return err
+	}
+	msg, err := composeMail(o, m)
+	if err != nil {
+		return err
+	}
+	conn, err := netallow.Dial(ctx, net.Dialer{}, "tcp", address(u))
+	if err != nil {
+		return err
+	}
+	raw := conn
+	defer raw.Close()
+	defer context.AfterFunc(ctx, func() { raw.Close() })()
+	config, policy := t.tlsConfig(u.Hostname()), mail.TLSOpportunistic
+	switch {
+	case u.Scheme == "smtps": // with TLSOpportunistic, the library finds that the connection is already encrypted
+		conn = tls.Client(raw, config)
+	case o.requireTLS || t.Secret != "" || t.CA != "":
+		policy = mail.TLSMandatory
+	default:
+		config.InsecureSkipVerify = true
+	}
+	options := []mail.Option{
+		mail.WithTLSPolicy(policy), mail.WithTLSConfig(config), mail.WithTimeout(2 * timeout), // ctx ends first
+		mail.WithDialContextFunc(func(context.Context, string, string) (net.Conn, error) { return conn, nil }),
+	}
+	if t.Secret != "" {
+		options = append(options, mail.WithSMTPAuth(mail.SMTPAuthAutoDiscover), mail.WithUsername(u.User.Username()), mail.WithPassword(t.Secret))
+	}
+	client, err := mail.NewClient(u.Hostname(), options...)
+	if err != nil {
+		return err
+	}
+	if err = client.DialAndSendWithContext(ctx, msg); err == nil || msg.IsDelivered() { // a failed QUIT does not undo the delivery
+		return nil
+	}
+	if refusal, ok := errors.AsType[*mail.SendError](err); ok && refusal.Reason == mail.ErrSMTPDataClose && refusal.ErrorCode() >= 500 {
+		return &Failure{Reason: err.Error(), Rejected: true}
+	}
+	return err
+}
