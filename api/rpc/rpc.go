@@ -158,6 +158,8 @@ type Applied struct {
 	Exposure  string // see forestall.Protection; set only with CrossSite
 	// Warnings describes settings that were accepted, but are probably mistakes or do not have their full effect.
 	Warnings []string
+	// Unchanged is true if the group already had the spec, so nothing was stored.
+	Unchanged bool
 }
 
 // Deleted is the result of deleting a group.

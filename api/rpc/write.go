@@ -156,11 +156,16 @@ func (p *controlPlane) ApplyEnvironment(ctx context.Context, r *forestallpb.Appl
 	if err := e.Validate(); err != nil {
 		return nil, err
 	}
+	before, err := p.backend.Read(ctx, Stale) // only the leader handles writes
+	if err != nil {
+		return nil, err
+	}
+	stored, existed := before.Environment(e.ID)
 	if e, err = p.backend.ApplyEnvironment(ctx, w, e); err != nil {
 		return nil, err
 	}
 	m, err := convert.Message(e, &forestallpb.Environment{})
-	return &forestallpb.ApplyEnvironmentResponse{Environment: m}, err
+	return &forestallpb.ApplyEnvironmentResponse{Environment: m, Changed: new(!existed || e.Index != stored.Index)}, err
 }
 
 func (p *controlPlane) DeleteEnvironment(ctx context.Context, r *forestallpb.DeleteEnvironmentRequest) (*forestallpb.DeleteEnvironmentResponse, error) {
@@ -189,7 +194,7 @@ func (p *controlPlane) ApplyGroup(ctx context.Context, r *forestallpb.ApplyGroup
 	if err != nil {
 		return nil, err
 	}
-	out := &forestallpb.ApplyGroupResponse{Departures: a.Departures, Changes: changes, Warnings: a.Warnings}
+	out := &forestallpb.ApplyGroupResponse{Departures: a.Departures, Changes: changes, Warnings: a.Warnings, Changed: new(!a.Unchanged)}
 	if out.Group, err = p.statusView(before).group(a.Group); err != nil {
 		return nil, err
 	}

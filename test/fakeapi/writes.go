@@ -17,7 +17,12 @@ import (
 
 // ApplyEnvironment applies fsm.PutEnvironment.
 func (b *Backend) ApplyEnvironment(_ context.Context, w rpc.Write, e forestall.Environment) (forestall.Environment, error) {
-	s, err := b.write(w, fsm.PutEnvironment{Environment: e, IfIndex: w.Etag})
+	s, err := b.writeWith(w, func(s fsm.State) ([]fsm.Command, error) {
+		if put := (fsm.PutEnvironment{Environment: e, IfIndex: w.Etag}); !s.LeavesEnvironment(put) {
+			return []fsm.Command{put}, nil
+		}
+		return nil, nil
+	})
 	e, _ = s.Environment(e.ID)
 	return e, err
 }
@@ -30,10 +35,16 @@ func (b *Backend) DeleteEnvironment(_ context.Context, w rpc.Write, id forestall
 
 // ApplyGroup applies fsm.PutGroup. The returned plan is always to wait.
 func (b *Backend) ApplyGroup(_ context.Context, w rpc.Write, spec forestall.GroupSpec) (rpc.Applied, error) {
-	s, err := b.write(w, fsm.PutGroup{Spec: spec, IfIndex: w.Etag})
+	put, unchanged := fsm.PutGroup{Spec: spec, IfIndex: w.Etag}, false
+	s, err := b.writeWith(w, func(s fsm.State) ([]fsm.Command, error) {
+		if unchanged = s.LeavesGroup(put); unchanged {
+			return nil, nil
+		}
+		return []fsm.Command{put}, nil
+	})
 	g, _ := s.Group(spec.ID)
 	plan := forestall.Decision{ID: "d-1", Group: spec.ID, At: s.Now(), Reason: "nothing is known yet"}
-	return rpc.Applied{Group: g, Departures: conf.Departures(spec), Plan: plan}, err
+	return rpc.Applied{Group: g, Departures: conf.Departures(spec), Plan: plan, Unchanged: unchanged}, err
 }
 
 // DeleteGroup applies fsm.DeleteGroup. A deletion that needs agents lasts until the test

@@ -8,6 +8,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/rpc"
+	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/fsm"
 )
 
@@ -17,7 +18,11 @@ func (b *Backend) ApplyEnvironment(ctx context.Context, w rpc.Write, e forestall
 	if err != nil {
 		return forestall.Environment{}, err
 	}
-	s, err := b.raft.Change(ctx, w, fsm.PutEnvironment{Environment: e, IfIndex: etag})
+	put := fsm.PutEnvironment{Environment: e, IfIndex: etag}
+	s, err := b.raft.Read(ctx, consensus.Default)
+	if err != nil || !s.LeavesEnvironment(put) {
+		s, err = b.raft.Change(ctx, w, put)
+	}
 	if err != nil {
 		return forestall.Environment{}, err
 	}

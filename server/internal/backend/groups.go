@@ -29,12 +29,17 @@ func (b *Backend) ApplyGroup(ctx context.Context, w rpc.Write, spec forestall.Gr
 		out.Warnings = append(warnings, out.Warnings...)
 		return out, err
 	}
-	s, err := b.raft.Change(ctx, w, fsm.PutGroup{Spec: spec, IfIndex: w.Etag})
+	put := fsm.PutGroup{Spec: spec, IfIndex: w.Etag}
+	s, err := b.raft.Read(ctx, consensus.Default)
+	unchanged := err == nil && s.LeavesGroup(put)
+	if !unchanged {
+		s, err = b.raft.Change(ctx, w, put)
+	}
 	if err != nil {
 		return rpc.Applied{}, err
 	}
 	g, _ := s.Group(spec.ID)
-	out := rpc.Applied{Group: g, Departures: conf.Departures(spec), Warnings: append(warnings, s.LeaseWarnings(g)...)}
+	out := rpc.Applied{Group: g, Departures: conf.Departures(spec), Warnings: append(warnings, s.LeaseWarnings(g)...), Unchanged: unchanged}
 	if warning := keptfiles.Warning(spec, s.ResourcesOf(spec.ID), b.evidence.Observed); warning != "" {
 		out.Warnings = append(out.Warnings, warning)
 	}

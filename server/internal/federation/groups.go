@@ -82,22 +82,24 @@ func (p *Participant) Spans(spec forestall.GroupSpec) bool {
 // ApplyGroup creates a cross-site group, or turns a running local group into one.
 func (p *Participant) ApplyGroup(ctx context.Context, w rpc.Write, spec forestall.GroupSpec) (out rpc.Applied, err error) {
 	err = p.exclusively(ctx, func() error {
-		if _, err := p.describe(ctx, p.leader(), &forestallpb.DescribeLogRequest{}); err != nil {
+		leader, err := p.describe(ctx, p.leader(), &forestallpb.DescribeLogRequest{})
+		if err != nil {
 			return err // an export would leave the group without a leader
 		}
 		log := p.State()
+		current := log.Index() >= leader.GetLastIndex() // an outdated copy cannot prove that nothing would change
 		if spec, err = crossSiteSpec(log, p.cfg.Name, spec); err != nil {
 			return err
 		}
 		put := fsm.PutGroup{Spec: spec, IfIndex: w.Etag}
 		exports, log, err := p.planExports(log, spec)
-		if err == nil {
+		if out.Unchanged = err == nil && current && len(exports) == 0 && log.LeavesGroup(put); err == nil && !out.Unchanged {
 			log, err = sites.Try(log, put)
 		}
 		if err != nil {
 			return err
 		}
-		if !w.ValidateOnly {
+		if !w.ValidateOnly && !out.Unchanged {
 			for _, c := range exports {
 				if _, err := p.local.Raft.Change(ctx, rpc.Write{Caller: w.Caller}, c); err != nil {
 					return err

@@ -34,7 +34,7 @@ func GroupCommand(env *cli.Env) *cobra.Command {
 	var dry, wait, strict bool
 	c := &cobra.Command{
 		Use: "apply -f FILE", Short: "Create or update groups and environments from a file",
-		Long: "Validates every YAML document in FILE (- for standard input), then applies environments before groups.\nFor each group it prints the changed fields and how they take effect, the non-default settings, the planner's\nnext step and the protection status. Agents reload what they can; a rollout or forestall group restart applies the rest.\n\n" +
+		Long: "Validates every YAML document in FILE (- for standard input), then applies environments before groups.\nFor each group it prints the changed fields and how they take effect, the non-default settings, the planner's\nnext step and the protection status. Agents reload what they can; a rollout or forestall group restart applies the rest.\nA document that changes nothing is reported as unchanged, and is not stored again.\n\n" +
 			"With --wait, the command waits until each group is Active, its route is served and its agents have loaded the\nchanges. It also waits for an automatic rollout, and then lists what is pending a restart. It exits with 1 if the\nconfiguration is rejected or rolled back, and with 5 after --timeout (default 2m, or longer if the\ninstances need it: start_timeout plus 30s for each).",
 		Example: "  forestall group apply -f shop.yaml --dry-run\n  forestall group apply -f shop.yaml --wait --timeout 5m",
 	}
@@ -171,7 +171,7 @@ func Environment(ctx context.Context, env *cli.Env, c *client.Client, e *foresta
 	if err != nil {
 		return err
 	}
-	return env.Show(r, func(w io.Writer) { fmt.Fprintf(w, "environment %s %s\n", e.GetId(), appliedText(dry)) })
+	return env.Show(r, func(w io.Writer) { fmt.Fprintf(w, "environment %s %s\n", e.GetId(), appliedText(r.Changed, dry)) })
 }
 
 // routerLocksOutClients reports whether the access rules require TLS from every network
@@ -189,7 +189,11 @@ func routerLocksOutClients(spec forestall.GroupSpec) bool {
 	return allows["hostssl"] && !allows["host"] && !allows["hostnossl"] && !allows["hostnogssenc"]
 }
 
-func appliedText(dry bool) string {
+// appliedText describes the result of an apply. changed is nil if the server is of an earlier release.
+func appliedText(changed *bool, dry bool) string {
+	if changed != nil && !*changed {
+		return "unchanged"
+	}
 	if dry {
 		return "would be applied (dry run)"
 	}
@@ -197,7 +201,7 @@ func appliedText(dry bool) string {
 }
 
 func drawApplied(w io.Writer, r *forestallpb.ApplyGroupResponse, dry bool) {
-	fmt.Fprintf(w, "group %s %s\n", r.GetGroup().GetSpec().GetId(), appliedText(dry))
+	fmt.Fprintf(w, "group %s %s\n", r.GetGroup().GetSpec().GetId(), appliedText(r.Changed, dry))
 	drawChanges(w, r.GetGroup().GetSpec().GetId(), r.GetChanges())
 	warnOneLineCommand(w, r.GetGroup().GetSpec().GetProcess().GetCommand())
 	for _, warning := range r.GetWarnings() {
