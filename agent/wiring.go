@@ -62,6 +62,7 @@ func (a *Agent) peerConfig() peers.Config {
 	return peers.Config{
 		Node: a.cfg.Node, Cluster: a.node.Cluster, Keeper: a.keeper, Assignment: a.assignments.Current, Guardian: a.guardian,
 		Dial: a.parts.Dial, Log: a.log, Latest: a.latestCheck, InUse: a.usage.InUse, Metrics: a.parts.Metrics, History: a.histories.Offer, Granted: &a.granted,
+		AbsentAllowLists: a.cfg.allowPolicy().Lists.Absent(),
 		// a.selfFence is not set yet, because it needs the peer client.
 		RecordRelease: func(node forestall.NodeID, session uint64) error { return a.selfFence.RecordRelease(node, session) },
 	}

@@ -26,7 +26,7 @@ func (s *Server) serveMetrics(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	srv := netlimit.Server(withProfiles(promhttp.HandlerFor(s.registry, promhttp.HandlerOpts{MaxRequestsInFlight: 4})))
+	srv := netlimit.Server(withProfiles(s.monitoring.NoteScrapes(promhttp.HandlerFor(s.registry, promhttp.HandlerOpts{MaxRequestsInFlight: 4}))))
 	stop := context.AfterFunc(ctx, func() { _ = srv.Close() })
 	defer stop()
 	if err := srv.Serve(netlimit.Listener(l, 64, nil)); !errors.Is(err, http.ErrServerClosed) {

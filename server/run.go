@@ -30,6 +30,7 @@ func (s *Server) run(ctx context.Context) error {
 	gateway := hex.EncodeToString(secret)
 	backend := s.api()
 	s.monitoring = backend.monitoring
+	s.monitoring.Status, s.monitoring.Protection, s.monitoring.FileReceivers = &s.replica.Status, backend.Protection, len(s.cfg.Webhooks)+len(s.cfg.Alertmanagers)
 	grpcServer, health := rpc.New(rpc.Config{Backend: backend, Identify: s.access.Identify, GatewaySecret: gateway, Log: s.log, Metrics: s.registry})
 	handler, err := apihttp.New(apihttp.Config{
 		GRPC: grpcServer, UI: s.parts.UI, SessionCookie: s.access.SessionCookie(), AgentMetrics: http.HandlerFunc(backend.monitoring.ServeAgentMetrics),
@@ -39,7 +40,7 @@ func (s *Server) run(ctx context.Context) error {
 		},
 		MayView: func(r *http.Request) error { c, _ := s.access.CallerOf(r); return c.MayView() },
 		Ready:   s.ready,
-		Metrics: promhttp.HandlerFor(s.registry, promhttp.HandlerOpts{}),
+		Metrics: s.monitoring.NoteScrapes(promhttp.HandlerFor(s.registry, promhttp.HandlerOpts{})),
 		Schemas: map[string][]byte{"group": conf.Schema("group"), "environment": conf.Schema("environment")},
 		Log:     s.log,
 	})

@@ -26,6 +26,9 @@ func (c Caller) hasRole(need Access, covers func(forestall.RoleBinding) bool) bo
 	})
 }
 
+// Sees reports whether c may read a group. It is for services whose responses this package cannot filter.
+func (c Caller) Sees(s State, id forestall.GroupID) bool { return c.sees(s, id) }
+
 // sees reports whether c may read a group.
 func (c Caller) sees(s State, id forestall.GroupID) bool {
 	return c.hasRole(Viewer, func(b forestall.RoleBinding) bool { return limitedRole{b, s, c.Datacenter}.group(string(id)) })
@@ -100,6 +103,7 @@ func (l limitedRole) covers(req proto.Message) bool {
 		*forestallpb.GetFederationRequest, *forestallpb.GetEnvironmentMoveRequest, *forestallpb.ListEnvironmentMovesRequest,
 		*forestallpb.PlanEnvironmentLossRequest, *forestallpb.GetNodeHistoryRequest,
 		*forestallpb.ListApprovalsRequest, *forestallpb.ReviewApprovalRequest, // their handlers check the scope of each request
+		*forestallpb.ListChecksRequest,    // its handler checks only the role's groups
 		*forestallpb.ReceiveAlertsRequest: // each group's spec names who may send its alerts
 		return true
 	case *forestallpb.ListOperationsRequest, *forestallpb.ListResourcesRequest, *forestallpb.ListDecisionsRequest,

@@ -55,8 +55,9 @@ func (o *operator) follow(section string) {
 			if err := o.c.UntilLeader(o.t.Context(), 20*time.Second); err != nil {
 				o.t.Fatal(err)
 			}
-		case strings.HasPrefix(text, "30 2 * * * forestall "): // unescape the line as cron does
-			o.run(strings.ReplaceAll(strings.TrimPrefix(text, "30 2 * * * forestall "), `\%`, "%"))
+		case text == "systemctl enable --now forestall-snapshot.timer": // test/packages runs the real timer
+			o.run("forestall snapshot save --with-keys --server-config /etc/forestall/server.yaml /var/backups/forestall/$(date +%a).snapshot")
+			o.run("tar -tf /var/backups/forestall/$(date +%a).snapshot.keys.tar | grep /ca.key")
 		case strings.HasPrefix(text, "forestall group accept"), strings.HasPrefix(text, "forestall snapshot restore"):
 			o.run(text + " --yes")
 		default:

@@ -28,7 +28,7 @@ for name in shop ledger; do
 	find "examples/$name" -maxdepth 1 -type f ! -name '*.go' -exec install -m 644 -t "$lib/examples/$name" {} +
 done
 
-for unit in tools/package/*.service; do
+for unit in tools/package/*.{service,timer}; do
 	text=$(<"$unit")
 	echo "${text//@PREFIX@/"${prefix// /\\x20}"}" >"$root/lib/systemd/system/${unit##*/}"
 done

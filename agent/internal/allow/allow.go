@@ -35,6 +35,16 @@ func (l Lists) list(kind string) []string {
 	return map[string][]string{specref.Program: l.Programs, specref.User: l.Users, specref.File: l.Files, specref.Unit: l.Units}[kind]
 }
 
+// Absent returns the keys of the lists that allow everything because they are not set.
+func (l Lists) Absent() (keys []string) {
+	for i, list := range [][]string{l.Programs, l.Users, l.Files, l.Units, l.Listen, l.Connect} {
+		if list == nil {
+			keys = append(keys, []string{"programs", "users", "files", "units", "listen", "connect"}[i])
+		}
+	}
+	return keys
+}
+
 // Check calls fault for each invalid entry.
 func (l Lists) Check(fault func(field, value, remedy string)) {
 	for _, kind := range []string{specref.Program, specref.User, specref.File, specref.Unit} {

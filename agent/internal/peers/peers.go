@@ -46,6 +46,8 @@ type Config struct {
 	Granted *Granted
 	// History returns this node's best metric history of a group.
 	History func(context.Context, *forestallpb.GetGroupHistoryRequest) (*forestallpb.GetGroupHistoryResponse, error)
+	// AbsentAllowLists names the allow lists that the agent's configuration omits.
+	AbsentAllowLists []string
 	// RecordRelease durably records the release of another node's watchdog session.
 	RecordRelease func(node forestall.NodeID, session uint64) error
 }

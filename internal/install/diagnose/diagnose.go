@@ -41,6 +41,7 @@ type Report struct {
 
 	mu       sync.Mutex // guards all below
 	problems []Result
+	advice   map[finding]map[string]string // the remedy for each object
 	passed   map[string]int
 }
 
@@ -68,6 +69,8 @@ func (r *Report) Results(scope string) []Result {
 	out := slices.SortedFunc(slices.Values(r.problems), func(a, b Result) int {
 		return cmp.Or(cmp.Compare(a.Status, b.Status), cmp.Compare(a.Check, b.Check), cmp.Compare(a.Subject, b.Subject), cmp.Compare(a.Detail, b.Detail))
 	})
+	out = append(out, r.summarize()...)
+	slices.SortStableFunc(out, func(a, b Result) int { return cmp.Or(cmp.Compare(a.Status, b.Status), cmp.Compare(a.Check, b.Check)) })
 	for _, check := range slices.Sorted(maps.Keys(r.passed)) {
 		out = append(out, Result{Check: check, Status: OK, Subject: scope, Detail: fmt.Sprintf("%d passed", r.passed[check])})
 	}

@@ -3,6 +3,7 @@ package backend
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -30,7 +31,21 @@ func (b *Backend) SaveSnapshot(ctx context.Context, w rpc.Write, send func([]byt
 			return err
 		}
 	}
+	if !s.Has(fsm.PositiveProof) {
+		return nil
+	}
+	// Only forestall doctor reads the time, so the snapshot is good without it. A concurrent snapshot causes a conflict.
+	_ = b.raft.PutSecurity(ctx, rpc.Write{Caller: w.Caller}, b.raft.State().SecurityRecord(lastSnapshotKey), time.Now().UTC(), "", "")
 	return nil
+}
+
+const lastSnapshotKey = "snapshot/saved"
+
+// LastSnapshot returns when a snapshot was last sent to a client, or zero if none was. An older
+// cluster feature version does not record that.
+func LastSnapshot(s fsm.State) (at time.Time, recorded bool) {
+	_ = json.Unmarshal(s.SecurityRecord(lastSnapshotKey).Value, &at) // fails if there is no record
+	return at, s.Has(fsm.PositiveProof)
 }
 
 // StageSnapshot stores one part of a snapshot file for RestoreSnapshot.

@@ -14,6 +14,7 @@ import (
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/api/rpc"
 	"github.com/forestall/forestall/internal/install/diagnose"
 	"github.com/forestall/forestall/internal/net/gossip"
 	"github.com/forestall/forestall/server/consensus"
@@ -27,12 +28,22 @@ const (
 	callTimeout    = 2 * time.Second
 	// checkBudget is the time after which no further node is checked.
 	checkBudget = 2 * time.Second
+
+	noLeaderRemedy = "start a majority of the servers; see docs/troubleshooting.md"
 )
 
-// ListChecks runs the checks once for all concurrent callers.
+// ListChecks runs the checks once for all concurrent callers with the same access. A limited role gets
+// only those of its groups, and only an admin those of the API tokens.
 func (s *Service) ListChecks(ctx context.Context, _ *forestallpb.ListChecksRequest) (*forestallpb.ListChecksResponse, error) {
-	results, _, _ := s.checking.Do("", func() (any, error) { return s.checkCluster(context.WithoutCancel(ctx)), nil })
-	checks, err := convert.Messages(results.([]diagnose.Result), func() *forestallpb.CheckResult { return new(forestallpb.CheckResult) })
+	var results []diagnose.Result
+	if caller := rpc.CallerOf(ctx); caller.Limited(rpc.Viewer) {
+		results = s.checkOwnGroups(caller)
+	} else {
+		admin := caller.May(rpc.Admin) && !caller.Limited(rpc.Admin)
+		shared, _, _ := s.checking.Do(fmt.Sprint("checks ", admin), func() (any, error) { return s.checkCluster(context.WithoutCancel(ctx), admin), nil })
+		results = shared.([]diagnose.Result)
+	}
+	checks, err := convert.Messages(results, func() *forestallpb.CheckResult { return new(forestallpb.CheckResult) })
 	return &forestallpb.ListChecksResponse{Checks: checks}, err
 }
 
@@ -45,7 +56,34 @@ type clusterCheck struct {
 	tasks   errgroup.Group
 }
 
-func (s *Service) checkCluster(ctx context.Context) []diagnose.Result {
+func (s *Service) checkOwnGroups(caller rpc.Caller) []diagnose.Result {
+	c, state := &clusterCheck{Service: s}, s.Raft.State()
+	if leader, _ := s.Raft.Leader(); leader != s.ID {
+		return []diagnose.Result{{Check: "quorum", Status: diagnose.Failed, Subject: "cluster", Detail: "there is no leader, so the groups were not checked", Remedy: noLeaderRemedy}}
+	}
+	sees := func(id forestall.GroupID) bool { return id != "" && caller.Sees(state, id) }
+	c.checkGroups(state, sees)
+	c.checkAlerts(state, sees)
+	return c.report.Results("your groups")
+}
+
+// checkProduction runs the checks of the production checklist that need no network. They only warn.
+func (c *clusterCheck) checkProduction(admin bool) {
+	state, all := c.Raft.State(), func(forestall.GroupID) bool { return true }
+	c.checkGroups(state, all)
+	c.checkAlerts(state, all)
+	c.checkHolds(state)
+	c.checkSnapshot(state)
+	c.checkReceivers(state)
+	c.checkScrapes()
+	if admin {
+		for t := range state.Tokens() {
+			c.checkToken(t)
+		}
+	}
+}
+
+func (s *Service) checkCluster(ctx context.Context, admin bool) []diagnose.Result {
 	c := &clusterCheck{Service: s, report: diagnose.Report{Dial: s.Peers.Dial}, self: "server " + string(s.ID), members: map[string]gossip.Member{}}
 	c.tasks.SetLimit(parallelChecks)
 	for _, m := range s.Gossip.Members() {
@@ -58,10 +96,11 @@ func (s *Service) checkCluster(ctx context.Context) []diagnose.Result {
 		c.checkGossip(ctx, "server "+string(server.ID), peers.ServerName(server.ID))
 	}
 	if leader, _ := s.Raft.Leader(); leader == s.ID {
+		c.tasks.Go(func() error { c.checkProduction(admin); return nil })
 		c.checkNodes(ctx)
 		c.checkDates(time.Now())
 	} else {
-		c.report.Problem(diagnose.Failed, "quorum", c.self, "there is no leader, so the nodes were not checked", "start a majority of the servers; see docs/troubleshooting.md")
+		c.report.Problem(diagnose.Failed, "quorum", c.self, "there is no leader, so the nodes were not checked", noLeaderRemedy)
 	}
 	_ = c.tasks.Wait() // the tasks add their errors to the report
 	var voters []diagnose.Voter
@@ -142,22 +181,37 @@ func (c *clusterCheck) checkGossip(ctx context.Context, subject, name string) {
 }
 
 func (c *clusterCheck) checkNodes(ctx context.Context) {
-	began, skipped := time.Now(), 0
-	for n := range c.Raft.State().Nodes() {
+	state := c.Raft.State()
+	var nodes []forestall.Node // the connected ones, by ID
+	for n := range state.Nodes() {
 		subject := "node " + string(n.ID)
 		c.checkFencing(subject, n.ID)
+		c.checkWatchdogPresent(state, n.ID)
 		offset, connected := c.Agents.ClockOffset(n.ID)
 		if !connected {
 			c.report.Problem(diagnose.Failed, "service", subject, "the agent is not connected", "run forestall doctor on that host, or remove the node")
 			continue
 		}
 		c.report.Clock(subject, c.self, offset)
+		if _, asRoot := c.Agents.SecurityOf(n.ID); asRoot {
+			c.report.Advise("allow-lists", "node", string(n.ID), "workloads run as root by default", "set workload_user in /etc/forestall/agent.yaml, then run: systemctl restart forestall-agent")
+		}
+		nodes = append(nodes, n)
+	}
+	began, skipped := time.Now(), 0
+	for i, n := range nodes {
+		subject := "node " + string(n.ID)
 		if time.Since(began) > checkBudget {
 			skipped++
 			continue
 		}
 		c.checkGossip(ctx, subject, peers.AgentName(n.ID))
-		c.tasks.Go(func() error { c.checkPeerPort(ctx, subject, n); return nil })
+		c.tasks.Go(func() error {
+			if c.checkPeerPort(ctx, subject, n) {
+				c.checkAgent(ctx, n, peersOf(state, nodes, i))
+			}
+			return nil
+		})
 	}
 	if skipped > 0 {
 		c.report.Problem(diagnose.Warning, "ports", "cluster", fmt.Sprintf("there was no time to check the ports of %d nodes", skipped), "fix the unreachable ports and repeat the check")
@@ -165,17 +219,18 @@ func (c *clusterCheck) checkNodes(ctx context.Context) {
 }
 
 // checkPeerPort only warns, because a firewall may admit agents but not servers.
-func (c *clusterCheck) checkPeerPort(ctx context.Context, subject string, n forestall.Node) {
+func (c *clusterCheck) checkPeerPort(ctx context.Context, subject string, n forestall.Node) bool {
 	const effect = "; primaries stop during a server outage unless agents reach each other"
 	if n.Peer == "" {
 		c.report.Problem(diagnose.Warning, "ports", subject, "the agent has no peer port"+effect, "set peer in its configuration to a free port")
-		return
+		return false
 	}
 	leaf, err := c.report.Handshake(ctx, n.Peer, c.Identity.AgentConfig(string(n.ID), n.Key, "h2"))
 	if err != nil {
 		c.report.Problem(diagnose.Warning, "ports", subject, fmt.Sprintf("%s cannot use the peer port: %v%s", c.self, err, effect), "allow "+n.Peer+" in the firewall, and check the node's address")
-		return
+		return false
 	}
 	c.report.Pass("ports")
 	c.report.Certificate(subject, leaf.NotBefore, leaf.NotAfter, diagnose.RenewAgent)
+	return true
 }

@@ -2,11 +2,13 @@ package monitoring
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/internal/install/diagnose"
 	"github.com/forestall/forestall/server/evidence"
+	"github.com/forestall/forestall/server/fsm"
 )
 
 // checkFencing reports the latest results for the fence devices and the watchdog of a node.
@@ -25,5 +27,20 @@ func (c *clusterCheck) checkFencing(subject string, node forestall.NodeID) {
 		c.report.Problem(diagnose.Warning, "watchdog", subject, fmt.Sprintf("the watchdog is %s: %s", w.State, w.Detail), "see Self-fencing in docs/concepts/fencing.md")
 	case evidence.WatchdogArmed, evidence.WatchdogIdle:
 		c.report.Pass("watchdog")
+	}
+}
+
+// checkWatchdogPresent warns if a node has a database that is fenced by its lease, but no watchdog.
+func (c *clusterCheck) checkWatchdogPresent(state fsm.State, node forestall.NodeID) {
+	if host := c.Evidence.Host(node, time.Now()); host == nil || host.Watchdog.Device != "" {
+		return
+	}
+	if slices.ContainsFunc(state.ResourcesOn(node), func(r forestall.Resource) bool {
+		g, _ := state.Group(r.Group)
+		can := g.Spec.Capabilities()
+		return g.Spec.Leased() && can.HoldsData && can.Fenceable
+	}) {
+		c.report.Advise("watchdog", "node", string(node), "without a watchdog, a primary keeps writing if all Forestall processes on its host are killed",
+			"set watchdog in /etc/forestall/agent.yaml and restart the guardian (docs/guides/fencing.md); to list the devices, run: ls /dev/watchdog*")
 	}
 }

@@ -28,6 +28,7 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/alerting"
 	"github.com/forestall/forestall/server/internal/forecasts"
+	"github.com/forestall/forestall/server/internal/groupstatus"
 	"github.com/forestall/forestall/server/internal/inbox"
 	"github.com/forestall/forestall/server/internal/peers"
 )
@@ -49,6 +50,7 @@ type Service struct {
 	}
 	Agents interface {
 		ClockOffset(forestall.NodeID) (_ time.Duration, connected bool)
+		SecurityOf(forestall.NodeID) (_ uint64, rootWorkloads bool)
 	}
 	Gossip   interface{ Members() []gossip.Member }
 	Evidence *evidence.Store
@@ -60,8 +62,13 @@ type Service struct {
 	TLSFiles []expiry.Setting // those of this server's configuration
 	Renewals expiry.Renewals
 
+	Status        *groupstatus.Cache
+	Protection    func() func(forestall.Group) forestall.Protection
+	FileReceivers int // the alert receivers in this server's configuration
+
 	checking singleflight.Group
 	scrapes  atomic.Int32
+	scraped  atomic.Pointer[time.Time] // when this server's own metrics were last read
 	relays   relayLimit
 	files    expiry.Files
 }

@@ -22,8 +22,9 @@ import (
 // DoctorCommand returns the "forestall doctor" command.
 func DoctorCommand(env *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "doctor", Short: "Check ports, clocks, certificates, permissions, fencing and quorum placement",
+		Use: "doctor", Short: "Check the installation, and whether it is ready for production",
 		Long: "Checks the server and agent on this host and, if you are logged in, the whole cluster. It changes nothing.\n" +
+			"That includes the production checklist: protection, data loss, fencing, backups, drills, receivers and security.\n" +
 			"The exit code is 1 if a check fails, and 0 if there are only warnings.",
 		Example: "  forestall doctor\n  forestall doctor -o json",
 	}
@@ -84,13 +85,31 @@ func checkCluster(ctx context.Context, env *cli.Env, login client.Context, local
 	return checks
 }
 
+// maxRows is the most results of one check and status that the table shows.
+const maxRows = 8
+
+func countSame(checks []*forestallpb.CheckResult, as *forestallpb.CheckResult) (n int) {
+	for _, c := range checks {
+		if c.GetStatus() == as.GetStatus() && c.GetCheck() == as.GetCheck() {
+			n++
+		}
+	}
+	return n
+}
+
 func showChecks(env *cli.Env, checks []*forestallpb.CheckResult) error {
 	order := []string{diagnose.OK, diagnose.Warning, diagnose.Failed}
 	slices.SortStableFunc(checks, func(x, y *forestallpb.CheckResult) int {
 		return cmp.Compare(slices.Index(order, x.GetStatus()), slices.Index(order, y.GetStatus()))
 	})
 	err := env.Show(&forestallpb.ListChecksResponse{Checks: checks}, func(w io.Writer) {
-		for _, c := range checks {
+		for i, c := range checks {
+			if shown := countSame(checks[:i], c); shown >= maxRows {
+				if shown == maxRows {
+					fmt.Fprintf(w, "%-8s %-13s %d more; to list all, run: forestall doctor -o json\n", c.GetStatus(), c.GetCheck(), countSame(checks[i:], c))
+				}
+				continue
+			}
 			fmt.Fprintf(w, "%-8s %-13s %s: %s\n", c.GetStatus(), c.GetCheck(), c.GetSubject(), c.GetDetail())
 			if c.GetRemedy() != "" {
 				fmt.Fprintf(w, "%22s remedy: %s\n", "", c.GetRemedy())

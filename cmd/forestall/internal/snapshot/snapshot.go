@@ -32,9 +32,20 @@ func Command(env *cli.Env) *cobra.Command {
 }
 
 func saveCommand(env *cli.Env) *cobra.Command {
-	return &cobra.Command{
-		Use: "save FILE", Short: "Save the cluster state to a file, without keys and tokens", Example: "  forestall snapshot save monday.snapshot", Args: cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
+	var withKeys bool
+	var config string
+	c := &cobra.Command{
+		Use: "save FILE", Short: "Save the cluster state to a file, without keys and tokens", Args: cobra.ExactArgs(1),
+		Example: "  forestall snapshot save monday.snapshot\n  forestall snapshot save --with-keys monday.snapshot",
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			var keys []byte
+			if withKeys {
+				if keys, err = archiveKeys(config); err != nil {
+					return cli.WithHint(fmt.Errorf("read the server's keys: %w", err), "run this as root on a server, or omit --with-keys")
+				}
+			} else if cmd.Flag("server-config").Changed {
+				return cli.Usagef("--server-config requires --with-keys")
+			}
 			return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 				stream, err := c.SaveSnapshot(ctx, &forestallpb.SaveSnapshotRequest{})
 				var data []byte
@@ -50,15 +61,26 @@ func saveCommand(env *cli.Env) *cobra.Command {
 				if err != nil {
 					return fmt.Errorf("save %s: the received snapshot is invalid: %w", args[0], err)
 				}
+				if withKeys {
+					if err := durable.WriteFile(args[0]+keysSuffix, keys, 0o600); err != nil {
+						return fmt.Errorf("save %s: %w", args[0], err)
+					}
+				}
 				if err := durable.WriteFile(args[0], data, 0o600); err != nil {
 					return fmt.Errorf("save %s: %w", args[0], err)
 				}
 				return env.Show(m, func(w io.Writer) {
 					fmt.Fprintf(w, "%s: %s at revision %d, %d bytes\n", args[0], format.Count(len(m.GetGroups()), "group"), m.GetIndex(), len(data))
+					if withKeys {
+						fmt.Fprintf(w, "%s: this server's configuration and keys; keep it secret\n", args[0]+keysSuffix)
+					}
 				})
 			})
 		},
 	}
+	c.Flags().BoolVar(&withKeys, "with-keys", false, "also save the local server's configuration and keys, as FILE"+keysSuffix)
+	c.Flags().StringVar(&config, "server-config", "/etc/forestall/server.yaml", "with --with-keys: the server's configuration `FILE`")
+	return c
 }
 
 // verify checks the content of a snapshot file against its checksum, and returns a summary.
