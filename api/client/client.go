@@ -66,6 +66,8 @@ type Client struct {
 	Monitoring forestallpb.MonitoringClient
 	// Notifications has the calls for receivers and notices.
 	Notifications forestallpb.NotificationsClient
+	// Secrets has the calls for generated passwords.
+	Secrets forestallpb.SecretsClient
 	// Security has the calls for key rotation, approvals, the audit log and single sign-on.
 	Security forestallpb.SecurityClient
 	conn     *grpc.ClientConn
@@ -126,6 +128,7 @@ func Dial(cfg Config) (*Client, error) {
 		Cost:               forestallpb.NewCostClient(conn),
 		Monitoring:         forestallpb.NewMonitoringClient(conn),
 		Notifications:      forestallpb.NewNotificationsClient(conn),
+		Secrets:            forestallpb.NewSecretsClient(conn),
 		Security:           forestallpb.NewSecurityClient(conn),
 		conn:               conn,
 		cas:                cas,

@@ -49,6 +49,8 @@ type driverEntry struct {
 	// configure adds the capabilities that depend on the section. It must accept a spec
 	// without the section.
 	configure func(GroupSpec, Capabilities) Capabilities
+	// accounts returns the database accounts whose passwords the driver manages, starting with its own.
+	accounts func(GroupSpec) []Account
 	// members returns the resources that the section lists. FixedMembers requires it.
 	members func(GroupSpec) []ListedMember
 	// crossSite adapts a spec for a group that spans datacenters (see AcrossDatacenters). If it

@@ -24,15 +24,17 @@ var mysqlDriver = driverEntry{
 	defaultProbe: mysqlProbe,
 	probeFields:  []string{"password_file"},
 	access:       GroupSpec.mysqlAccess,
+	accounts:     GroupSpec.mysqlAccounts,
 	delay:        GroupSpec.mysqlWithDelay,
 	delayed:      func(s GroupSpec) bool { return s.MySQL.Delay() > 0 },
 	features: []feature{
 		{7, probers, "the mysql driver", always},
+		{8, agents, "mysql.client_password_file", func(s GroupSpec) bool { return s.mysqlClient().used() }},
 		{8, agents, "mysql.settings." + relayFlushSetting, func(s GroupSpec) bool { return s.MySQL.Options()[relayFlushSetting] != "" }},
 	},
 	changes: FieldChanges{
 		Live:       []string{"copy_rate", "max_lag", "max_retained_binlog", "drain_for", "stop_grace", "sync", "sync_policy", "adopt_replicas"},
-		Reload:     []string{"password_file", "settings"},
+		Reload:     []string{"password_file", "client_password_file", "client_user", "client_database", "settings"},
 		Restart:    []string{"server", "port"},
 		Replace:    []string{"binlog_dir"},
 		Immutable:  []string{"os_user"},
@@ -51,9 +53,17 @@ type MySQLSpec struct {
 	OSUser string `json:"os_user,omitempty" names:"user"`
 	// Port is the port of the servers that Forestall creates. Default: a free port.
 	Port int `json:"port,omitempty"`
-	// PasswordFile is the path, on each node, of a one-line file with the password of the
-	// database account forestall. Required.
+	// PasswordFile is secret:NAME for a generated password, or the path, on each node, of a one-line
+	// file with the password of the database account forestall. Required.
 	PasswordFile string `json:"password_file,omitempty" names:"file"`
+	// ClientPasswordFile declares an account for applications. It is secret:NAME for a generated password, or
+	// the path of a one-line file on each node. Forestall creates the account and its database, and
+	// keeps its password up to date. Default: no such account.
+	ClientPasswordFile string `json:"client_password_file,omitempty" names:"file"`
+	// ClientUser is the name of that account. Default: app.
+	ClientUser string `json:"client_user,omitempty"`
+	// ClientDatabase is the database that the account has all privileges on. Default: the value of client_user.
+	ClientDatabase string `json:"client_database,omitempty"`
 	// Settings holds server options, as in the mysqld section of my.cnf. Those that Forestall
 	// manages, such as read_only, are rejected. With sync_relay_log: "1", a synchronous standby flushes
 	// each event before it acknowledges it.
@@ -134,9 +144,10 @@ func (s GroupSpec) validateMySQL(f *fieldChecker) {
 	if !strings.HasPrefix(m.Server, "/") || strings.HasSuffix(m.Server, "safe") {
 		f.add("mysql.server", m.Server, "use the absolute path of mysqld or mariadbd, not that of a wrapper")
 	}
-	if !strings.HasPrefix(m.PasswordFile, "/") {
-		f.add("mysql.password_file", m.PasswordFile, "give the absolute path of a file with the password of the database account forestall")
+	if !isPasswordSource(m.PasswordFile) {
+		f.add("mysql.password_file", m.PasswordFile, "give the absolute path of a file with the password of the database account forestall, or secret:NAME to generate one")
 	}
+	s.validateMySQLClient(f)
 	if m.BinlogDir != "" && (!strings.HasPrefix(m.BinlogDir, "/") || strings.ContainsAny(m.BinlogDir, "\n\r\x00")) {
 		f.add("mysql.binlog_dir", m.BinlogDir, "use an absolute path")
 	}

@@ -27,6 +27,7 @@ var postgresDriver = driverEntry{
 	probeFields:       []string{"password_file", "password_command"},
 	keywordFields:     []string{"sslmode", "tls", "long_transactions"},
 	access:            GroupSpec.postgresAccess,
+	accounts:          GroupSpec.postgresAccounts,
 	unrestricted:      []string{"slots"},
 	delay:             GroupSpec.postgresWithDelay,
 	delayed:           GroupSpec.postgresDelayed,
@@ -36,13 +37,14 @@ var postgresDriver = driverEntry{
 		{6, servers, "postgres.slots", func(s GroupSpec) bool { return len(s.Postgres.Slots) > 0 }},
 		{6, agents, "postgres.pgbackrest and postgres.restore", GroupSpec.UsesBackups},
 		{6, agents, "postgres.standby_of", func(s GroupSpec) bool { return s.Postgres.StandbyOf != "" }},
+		{8, agents, "postgres.client_password_file", func(s GroupSpec) bool { return s.postgresClient().used() }},
 	},
 	changes: FieldChanges{
 		Live: []string{
 			"copy_rate", "backup_hook", "max_lag", "ready_query", "long_transactions", "drain_for", "stop_grace",
 			"sync", "sync_policy", "veto", "standby_of", "restore", "adopt_replicas", "adopt_async",
 		},
-		Reload:     []string{"password_file", "password_command", "sslmode", "tls", "settings", "hba", "max_slot_wal", "slots", "pgbackrest"},
+		Reload:     []string{"password_file", "password_command", "client_password_file", "client_user", "client_database", "sslmode", "tls", "settings", "hba", "max_slot_wal", "slots", "pgbackrest"},
 		Restart:    []string{"bin_dir", "port"},
 		Immutable:  []string{"os_user", "user"},
 		RemoveOnly: []string{"adopt"}, // a running group cannot adopt another primary
@@ -63,12 +65,20 @@ type PostgresSpec struct {
 	// User is the database role that Forestall uses for replication and monitoring. It
 	// must not be a superuser. Default: forestall.
 	User string `json:"user,omitempty"`
-	// PasswordFile is the path, on each node, of a one-line file with that role's
-	// password. Set either this or password_command.
+	// PasswordFile is secret:NAME for a generated password, or the path, on each node, of a one-line
+	// file with that role's password. Set either this or password_command.
 	PasswordFile string `json:"password_file,omitempty" names:"file"`
 	// PasswordCommand is a program, with arguments, that prints the password. It runs
 	// without a shell.
 	PasswordCommand []string `json:"password_command,omitempty" names:"program"`
+	// ClientPasswordFile declares an account for applications. It is secret:NAME for a generated password, or
+	// the path of a one-line file on each node. Forestall creates the account and its database, and
+	// keeps its password up to date. Default: no such account.
+	ClientPasswordFile string `json:"client_password_file,omitempty" names:"file"`
+	// ClientUser is the name of that account. Default: app.
+	ClientUser string `json:"client_user,omitempty"`
+	// ClientDatabase is the database that the account owns. Default: the value of client_user.
+	ClientDatabase string `json:"client_database,omitempty"`
 	// SSLMode is libpq's sslmode for connections between nodes. Default: prefer.
 	SSLMode string `json:"sslmode,omitempty"`
 	// Settings holds postgresql.conf settings. Those that Forestall manages, such as
@@ -206,9 +216,10 @@ func (s GroupSpec) validatePostgres(f *fieldChecker) {
 		f.missing("postgres.password_file", "set this or postgres.password_command to supply the password of role "+p.User)
 	case p.PasswordFile != "" && len(p.PasswordCommand) > 0:
 		f.add("postgres.password_file", p.PasswordFile, "set either this or postgres.password_command, not both")
-	case p.PasswordFile != "" && !strings.HasPrefix(p.PasswordFile, "/"):
-		f.add("postgres.password_file", p.PasswordFile, "use an absolute path")
+	case p.PasswordFile != "" && !isPasswordSource(p.PasswordFile):
+		f.add("postgres.password_file", p.PasswordFile, "use an absolute path, or secret:NAME for a generated password")
 	}
+	s.validatePostgresClient(f)
 	oneOf(f, "postgres.sslmode", p.SSLMode, "disable", "prefer", "require", "verify-ca", "verify-full")
 	f.settings("postgres.settings.", p.Settings, postgresManagedSettings, func(name string) string {
 		if isSettingName(name) {

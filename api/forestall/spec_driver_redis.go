@@ -21,6 +21,7 @@ var redisDriver = driverEntry{
 	probeType:         "redis",
 	probeFields:       []string{"password_file", "tls"},
 	access:            GroupSpec.redisAccess,
+	accounts:          GroupSpec.redisAccounts,
 	features: []feature{
 		{5, servers, "redis.users", func(s GroupSpec) bool { return len(s.Redis.Users) > 0 }},
 		{6, servers, "redis.adopt_replicas", func(s GroupSpec) bool { return len(s.Redis.AdoptReplicas) > 0 }},
@@ -48,10 +49,10 @@ type RedisSpec struct {
 	OSUser string `json:"os_user,omitempty" names:"user"`
 	// Port is the server's port. Default: a free port.
 	Port int `json:"port,omitempty"`
-	// PasswordFile is the path, on each node, of a one-line file with the password of the
-	// Redis user forestall, which is used for management and replication. Required.
+	// PasswordFile is secret:NAME for a generated password, or the path, on each node, of a one-line
+	// file with the password of the Redis user forestall, which is used for management and replication. Required.
 	PasswordFile string `json:"password_file,omitempty" names:"file"`
-	// ClientPasswordFile is the path, on each node, of a one-line file with the password
+	// ClientPasswordFile is secret:NAME, or the path, on each node, of a one-line file with the password
 	// of the Redis user default, for applications. That user cannot run administrative
 	// commands.
 	ClientPasswordFile string `json:"client_password_file,omitempty" names:"file"`
@@ -121,11 +122,11 @@ func (s GroupSpec) validateRedis(f *fieldChecker) {
 	if !strings.HasPrefix(r.Server, "/") {
 		f.add("redis.server", r.Server, "use an absolute path")
 	}
-	if !strings.HasPrefix(r.PasswordFile, "/") {
-		f.add("redis.password_file", r.PasswordFile, "give the absolute path of a file with the password of the Redis user forestall")
+	if !isPasswordSource(r.PasswordFile) {
+		f.add("redis.password_file", r.PasswordFile, "give the absolute path of a file with the password of the Redis user forestall, or secret:NAME to generate one")
 	}
-	if r.ClientPasswordFile != "" && (!strings.HasPrefix(r.ClientPasswordFile, "/") || r.ClientPasswordFile == r.PasswordFile) {
-		f.add("redis.client_password_file", r.ClientPasswordFile, "use the absolute path of a file other than redis.password_file")
+	if r.ClientPasswordFile != "" && (!isPasswordSource(r.ClientPasswordFile) || r.ClientPasswordFile == r.PasswordFile) {
+		f.add("redis.client_password_file", r.ClientPasswordFile, "use secret:NAME or the absolute path of a file other than redis.password_file")
 	}
 	r.validateUsers(f)
 	r.validateModules(f)

@@ -12,7 +12,7 @@ type RedisUser struct {
 	// Name is the user name. The name forestall is reserved. The name default is
 	// allowed if redis.client_password_file is not set. Required.
 	Name string `json:"name"`
-	// PasswordFile is the absolute path, on each node, of a file that contains the
+	// PasswordFile is secret:NAME, or the absolute path, on each node, of a file that contains the
 	// password on one line. Required.
 	PasswordFile string `json:"password_file" names:"file"`
 	// Rules are key, channel and command rules in ACL SETUSER syntax, such as
@@ -47,8 +47,8 @@ func (r *RedisSpec) validateUsers(f *fieldChecker) {
 			f.add(at+"name", u.Name, "declare each user only once")
 		}
 		seen[u.Name] = true
-		if !strings.HasPrefix(u.PasswordFile, "/") || u.PasswordFile == r.PasswordFile {
-			f.add(at+"password_file", u.PasswordFile, "use the absolute path of a file other than redis.password_file")
+		if !isPasswordSource(u.PasswordFile) || u.PasswordFile == r.PasswordFile {
+			f.add(at+"password_file", u.PasswordFile, "use secret:NAME or the absolute path of a file other than redis.password_file")
 		}
 		validateRedisRules(f, at+"rules", strings.Fields(strings.ToLower(u.Rules)))
 	}

@@ -66,6 +66,7 @@ var specFeatures = []feature{
 	{7, servers, "HTTP/2, paths and redirects", inListen(func(l *ListenSpec) bool { return l.UnsupportedField(6) != "" })},
 
 	{8, servers, "max_instances", func(s GroupSpec) bool { return s.MaxInstances != 0 }},
+	{8, probers, "generated secrets", usesSecrets},
 	{8, servers, "scratch_data", func(s GroupSpec) bool { return s.ScratchData }},
 	{8, agents, "metrics.port and metrics.scheme", func(s GroupSpec) bool { return s.Metrics.Port != 0 || s.Metrics.Scheme != "" }},
 	{8, probers, "a worker with metrics.port", func(s GroupSpec) bool { return s.Metrics.Port != 0 && s.IsWorker() }},

@@ -237,6 +237,9 @@ func (s GroupSpec) validateDependsOn(f *fieldChecker) {
 // that.
 func (s GroupSpec) AcrossDatacenters() (GroupSpec, error) {
 	if d := s.sectionDriver(); d != nil && d.crossSite != nil {
+		if err := s.rejectSecrets(); err != nil {
+			return s, err
+		}
 		return d.crossSite(s)
 	}
 	if s.Kind != Service || s.Capabilities().HoldsData {

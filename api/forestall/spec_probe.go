@@ -85,7 +85,7 @@ func ProbeTypes() map[string]ProbeType {
 		"icmp": {},
 		"mysql": {Options: encrypted(map[string]ProbeOption{
 			"user":          needed("give the user to log in as"),
-			"password_file": file("the password"),
+			"password_file": {Form: `/.+|secret:.+`, Remedy: "use secret:NAME, or the absolute path, on the probing nodes, of a file with the password"},
 			"database":      text("give the database to connect to"),
 			"query":         text("give the query to run; the default is SELECT 1"),
 		}), Subjects: []string{"result"}},

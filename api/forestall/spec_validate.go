@@ -44,6 +44,7 @@ func (s GroupSpec) Validate() error {
 		f.add("instances", s.Instances, "use 1, or set writer_policy: multi to run several active instances")
 	}
 	s.validateScaling(f)
+	s.validateSecrets(f)
 	s.validateDependsOn(f)
 	f.inRange("priority", s.Priority, -maxPriority, maxPriority)
 	f.durationInRange("caller_timeout", s.CallerTimeout, time.Millisecond, time.Hour)

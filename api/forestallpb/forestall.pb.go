@@ -8787,9 +8787,10 @@ type ReportAck struct {
 	ForecastAdjustments *ForecastAdjustments `protobuf:"bytes,330,opt,name=forecast_adjustments,json=forecastAdjustments,proto3" json:"forecast_adjustments,omitempty"` // in response to Report.forecasts
 	// Probed resources whose certificate has expired, and for which a restart or a move may help.
 	// Only their probes fail because of the expiry.
-	FailOnExpiry  []string `protobuf:"bytes,840,rep,name=fail_on_expiry,json=failOnExpiry,proto3" json:"fail_on_expiry,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	FailOnExpiry   []string `protobuf:"bytes,840,rep,name=fail_on_expiry,json=failOnExpiry,proto3" json:"fail_on_expiry,omitempty"`
+	SecretsVersion uint64   `protobuf:"varint,850,opt,name=secrets_version,json=secretsVersion,proto3" json:"secrets_version,omitempty"` // If the agent has another version, it calls Secrets.SyncSecrets.
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ReportAck) Reset() {
@@ -8918,6 +8919,13 @@ func (x *ReportAck) GetFailOnExpiry() []string {
 		return x.FailOnExpiry
 	}
 	return nil
+}
+
+func (x *ReportAck) GetSecretsVersion() uint64 {
+	if x != nil {
+		return x.SecretsVersion
+	}
+	return 0
 }
 
 // Diversion sends a group's new requests away from instances that run but do not serve.
@@ -10815,7 +10823,7 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x0funseen_restarts\x18\x96\x06 \x01(\rR\x0eunseenRestarts\x12\x1b\n" +
 	"\blossless\x18\xb4\x06 \x01(\bR\blossless\x12\"\n" +
 	"\fdiscard_data\x18\xaa\x06 \x01(\bR\vdiscardData\x12\x18\n" +
-	"\akept_id\x18\xab\x06 \x01(\tR\x06keptId\"\xd3\x04\n" +
+	"\akept_id\x18\xab\x06 \x01(\tR\x06keptId\"\xfd\x04\n" +
 	"\tReportAck\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12 \n" +
@@ -10833,7 +10841,8 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"diversions\x18\xce\x04 \x03(\v2\x17.forestall.v1.DiversionR\n" +
 	"diversions\x12U\n" +
 	"\x14forecast_adjustments\x18\xca\x02 \x01(\v2!.forestall.v1.ForecastAdjustmentsR\x13forecastAdjustments\x12%\n" +
-	"\x0efail_on_expiry\x18\xc8\x06 \x03(\tR\ffailOnExpiry\"\xa5\x01\n" +
+	"\x0efail_on_expiry\x18\xc8\x06 \x03(\tR\ffailOnExpiry\x12(\n" +
+	"\x0fsecrets_version\x18\xd2\x06 \x01(\x04R\x0esecretsVersion\"\xa5\x01\n" +
 	"\tDiversion\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x12\n" +

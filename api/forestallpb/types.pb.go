@@ -1669,14 +1669,17 @@ type PostgresSpec struct {
 	// Running replicas of the adopted primary that become standbys without a new copy.
 	AdoptReplicas []*AdoptSpec `protobuf:"bytes,60,rep,name=adopt_replicas,json=adoptReplicas,proto3" json:"adopt_replicas,omitempty"`
 	// Permits adoption to make commits wait for fewer standbys than they do now.
-	AdoptAsync    bool            `protobuf:"varint,61,opt,name=adopt_async,json=adoptAsync,proto3" json:"adopt_async,omitempty"`
-	StandbyOf     string          `protobuf:"bytes,340,opt,name=standby_of,json=standbyOf,proto3" json:"standby_of,omitempty"` // host:port of an external primary to replicate from until the cutover
-	Slots         []string        `protobuf:"bytes,341,rep,name=slots,proto3" json:"slots,omitempty"`                          // physical replication slots that follow the primary
-	Pgbackrest    *PgBackRestSpec `protobuf:"bytes,360,opt,name=pgbackrest,proto3" json:"pgbackrest,omitempty"`
-	Restore       *RestoreSpec    `protobuf:"bytes,361,opt,name=restore,proto3" json:"restore,omitempty"`
-	Tls           string          `protobuf:"bytes,220,opt,name=tls,proto3" json:"tls,omitempty"` // issued: use certificates from the cluster's CA.
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	AdoptAsync         bool            `protobuf:"varint,61,opt,name=adopt_async,json=adoptAsync,proto3" json:"adopt_async,omitempty"`
+	StandbyOf          string          `protobuf:"bytes,340,opt,name=standby_of,json=standbyOf,proto3" json:"standby_of,omitempty"` // host:port of an external primary to replicate from until the cutover
+	Slots              []string        `protobuf:"bytes,341,rep,name=slots,proto3" json:"slots,omitempty"`                          // physical replication slots that follow the primary
+	Pgbackrest         *PgBackRestSpec `protobuf:"bytes,360,opt,name=pgbackrest,proto3" json:"pgbackrest,omitempty"`
+	Restore            *RestoreSpec    `protobuf:"bytes,361,opt,name=restore,proto3" json:"restore,omitempty"`
+	Tls                string          `protobuf:"bytes,220,opt,name=tls,proto3" json:"tls,omitempty"`                                                           // issued: use certificates from the cluster's CA.
+	ClientPasswordFile string          `protobuf:"bytes,850,opt,name=client_password_file,json=clientPasswordFile,proto3" json:"client_password_file,omitempty"` // secret:NAME or a path; declares an account for applications
+	ClientUser         string          `protobuf:"bytes,851,opt,name=client_user,json=clientUser,proto3" json:"client_user,omitempty"`
+	ClientDatabase     string          `protobuf:"bytes,852,opt,name=client_database,json=clientDatabase,proto3" json:"client_database,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *PostgresSpec) Reset() {
@@ -1905,6 +1908,27 @@ func (x *PostgresSpec) GetTls() string {
 	return ""
 }
 
+func (x *PostgresSpec) GetClientPasswordFile() string {
+	if x != nil {
+		return x.ClientPasswordFile
+	}
+	return ""
+}
+
+func (x *PostgresSpec) GetClientUser() string {
+	if x != nil {
+		return x.ClientUser
+	}
+	return ""
+}
+
+func (x *PostgresSpec) GetClientDatabase() string {
+	if x != nil {
+		return x.ClientDatabase
+	}
+	return ""
+}
+
 // AdoptSpec identifies a running server to adopt.
 type AdoptSpec struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1968,24 +1992,27 @@ func (x *AdoptSpec) GetPort() int32 {
 
 // MySQLSpec configures the driver for MySQL and MariaDB.
 type MySQLSpec struct {
-	state             protoimpl.MessageState `protogen:"open.v1"`
-	Server            string                 `protobuf:"bytes,1,opt,name=server,proto3" json:"server,omitempty"`
-	OsUser            string                 `protobuf:"bytes,2,opt,name=os_user,json=osUser,proto3" json:"os_user,omitempty"`
-	Port              int32                  `protobuf:"varint,3,opt,name=port,proto3" json:"port,omitempty"`
-	PasswordFile      string                 `protobuf:"bytes,4,opt,name=password_file,json=passwordFile,proto3" json:"password_file,omitempty"`
-	Settings          map[string]string      `protobuf:"bytes,5,rep,name=settings,proto3" json:"settings,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	BinlogDir         string                 `protobuf:"bytes,6,opt,name=binlog_dir,json=binlogDir,proto3" json:"binlog_dir,omitempty"`
-	CopyRate          int64                  `protobuf:"varint,7,opt,name=copy_rate,json=copyRate,proto3" json:"copy_rate,omitempty"`
-	MaxLag            int64                  `protobuf:"varint,8,opt,name=max_lag,json=maxLag,proto3" json:"max_lag,omitempty"`
-	MaxRetainedBinlog int64                  `protobuf:"varint,9,opt,name=max_retained_binlog,json=maxRetainedBinlog,proto3" json:"max_retained_binlog,omitempty"`
-	DrainFor          *durationpb.Duration   `protobuf:"bytes,10,opt,name=drain_for,json=drainFor,proto3" json:"drain_for,omitempty"`
-	StopGrace         *durationpb.Duration   `protobuf:"bytes,11,opt,name=stop_grace,json=stopGrace,proto3" json:"stop_grace,omitempty"`
-	Sync              int32                  `protobuf:"varint,12,opt,name=sync,proto3" json:"sync,omitempty"`
-	SyncPolicy        string                 `protobuf:"bytes,13,opt,name=sync_policy,json=syncPolicy,proto3" json:"sync_policy,omitempty"`
-	Adopt             *AdoptSpec             `protobuf:"bytes,14,opt,name=adopt,proto3" json:"adopt,omitempty"`
-	AdoptReplicas     []*AdoptSpec           `protobuf:"bytes,15,rep,name=adopt_replicas,json=adoptReplicas,proto3" json:"adopt_replicas,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	state              protoimpl.MessageState `protogen:"open.v1"`
+	Server             string                 `protobuf:"bytes,1,opt,name=server,proto3" json:"server,omitempty"`
+	OsUser             string                 `protobuf:"bytes,2,opt,name=os_user,json=osUser,proto3" json:"os_user,omitempty"`
+	Port               int32                  `protobuf:"varint,3,opt,name=port,proto3" json:"port,omitempty"`
+	PasswordFile       string                 `protobuf:"bytes,4,opt,name=password_file,json=passwordFile,proto3" json:"password_file,omitempty"`
+	Settings           map[string]string      `protobuf:"bytes,5,rep,name=settings,proto3" json:"settings,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	BinlogDir          string                 `protobuf:"bytes,6,opt,name=binlog_dir,json=binlogDir,proto3" json:"binlog_dir,omitempty"`
+	CopyRate           int64                  `protobuf:"varint,7,opt,name=copy_rate,json=copyRate,proto3" json:"copy_rate,omitempty"`
+	MaxLag             int64                  `protobuf:"varint,8,opt,name=max_lag,json=maxLag,proto3" json:"max_lag,omitempty"`
+	MaxRetainedBinlog  int64                  `protobuf:"varint,9,opt,name=max_retained_binlog,json=maxRetainedBinlog,proto3" json:"max_retained_binlog,omitempty"`
+	DrainFor           *durationpb.Duration   `protobuf:"bytes,10,opt,name=drain_for,json=drainFor,proto3" json:"drain_for,omitempty"`
+	StopGrace          *durationpb.Duration   `protobuf:"bytes,11,opt,name=stop_grace,json=stopGrace,proto3" json:"stop_grace,omitempty"`
+	Sync               int32                  `protobuf:"varint,12,opt,name=sync,proto3" json:"sync,omitempty"`
+	SyncPolicy         string                 `protobuf:"bytes,13,opt,name=sync_policy,json=syncPolicy,proto3" json:"sync_policy,omitempty"`
+	Adopt              *AdoptSpec             `protobuf:"bytes,14,opt,name=adopt,proto3" json:"adopt,omitempty"`
+	AdoptReplicas      []*AdoptSpec           `protobuf:"bytes,15,rep,name=adopt_replicas,json=adoptReplicas,proto3" json:"adopt_replicas,omitempty"`
+	ClientPasswordFile string                 `protobuf:"bytes,850,opt,name=client_password_file,json=clientPasswordFile,proto3" json:"client_password_file,omitempty"` // secret:NAME or a path; declares an account for applications
+	ClientUser         string                 `protobuf:"bytes,851,opt,name=client_user,json=clientUser,proto3" json:"client_user,omitempty"`
+	ClientDatabase     string                 `protobuf:"bytes,852,opt,name=client_database,json=clientDatabase,proto3" json:"client_database,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *MySQLSpec) Reset() {
@@ -2121,6 +2148,27 @@ func (x *MySQLSpec) GetAdoptReplicas() []*AdoptSpec {
 		return x.AdoptReplicas
 	}
 	return nil
+}
+
+func (x *MySQLSpec) GetClientPasswordFile() string {
+	if x != nil {
+		return x.ClientPasswordFile
+	}
+	return ""
+}
+
+func (x *MySQLSpec) GetClientUser() string {
+	if x != nil {
+		return x.ClientUser
+	}
+	return ""
+}
+
+func (x *MySQLSpec) GetClientDatabase() string {
+	if x != nil {
+		return x.ClientDatabase
+	}
+	return ""
 }
 
 type RedisSpec struct {
@@ -13096,7 +13144,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\benv_file\x18\xdc\x01 \x01(\tR\aenvFile\x1a6\n" +
 	"\bEnvEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb8\b\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb7\t\n" +
 	"\fPostgresSpec\x12\x17\n" +
 	"\abin_dir\x18\x01 \x01(\tR\x06binDir\x12\x17\n" +
 	"\aos_user\x18\x02 \x01(\tR\x06osUser\x12\x12\n" +
@@ -13135,14 +13183,18 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"pgbackrest\x18\xe8\x02 \x01(\v2\x1c.forestall.v1.PgBackRestSpecR\n" +
 	"pgbackrest\x124\n" +
 	"\arestore\x18\xe9\x02 \x01(\v2\x19.forestall.v1.RestoreSpecR\arestore\x12\x11\n" +
-	"\x03tls\x18\xdc\x01 \x01(\tR\x03tls\x1a;\n" +
+	"\x03tls\x18\xdc\x01 \x01(\tR\x03tls\x121\n" +
+	"\x14client_password_file\x18\xd2\x06 \x01(\tR\x12clientPasswordFile\x12 \n" +
+	"\vclient_user\x18\xd3\x06 \x01(\tR\n" +
+	"clientUser\x12(\n" +
+	"\x0fclient_database\x18\xd4\x06 \x01(\tR\x0eclientDatabase\x1a;\n" +
 	"\rSettingsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"N\n" +
 	"\tAdoptSpec\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x19\n" +
 	"\bdata_dir\x18\x02 \x01(\tR\adataDir\x12\x12\n" +
-	"\x04port\x18\x03 \x01(\x05R\x04port\"\x90\x05\n" +
+	"\x04port\x18\x03 \x01(\x05R\x04port\"\x8f\x06\n" +
 	"\tMySQLSpec\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\tR\x06server\x12\x17\n" +
 	"\aos_user\x18\x02 \x01(\tR\x06osUser\x12\x12\n" +
@@ -13162,7 +13214,11 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\vsync_policy\x18\r \x01(\tR\n" +
 	"syncPolicy\x12-\n" +
 	"\x05adopt\x18\x0e \x01(\v2\x17.forestall.v1.AdoptSpecR\x05adopt\x12>\n" +
-	"\x0eadopt_replicas\x18\x0f \x03(\v2\x17.forestall.v1.AdoptSpecR\radoptReplicas\x1a;\n" +
+	"\x0eadopt_replicas\x18\x0f \x03(\v2\x17.forestall.v1.AdoptSpecR\radoptReplicas\x121\n" +
+	"\x14client_password_file\x18\xd2\x06 \x01(\tR\x12clientPasswordFile\x12 \n" +
+	"\vclient_user\x18\xd3\x06 \x01(\tR\n" +
+	"clientUser\x12(\n" +
+	"\x0fclient_database\x18\xd4\x06 \x01(\tR\x0eclientDatabase\x1a;\n" +
 	"\rSettingsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x89\x05\n" +

@@ -147,6 +147,7 @@ func New(cfg Config) (*Handler, error) {
 		forestallpb.RegisterHostAdmissionHandler(context.Background(), gateway, conn),
 		forestallpb.RegisterFleetHandler(context.Background(), gateway, conn),
 		forestallpb.RegisterForecastsHandler(context.Background(), gateway, conn),
+		forestallpb.RegisterSecretsHandler(context.Background(), gateway, conn),
 		forestallpb.RegisterCostHandler(context.Background(), gateway, conn),
 		forestallpb.RegisterNotificationsHandler(context.Background(), gateway, conn),
 		forestallpb.RegisterEnvironmentMovesHandler(context.Background(), gateway, conn),

@@ -179,6 +179,13 @@ var rules = map[string]rule{
 	forestallpb.Security_GetServerKeys_FullMethodName:     {need: serverOnly},
 	forestallpb.Security_CopyAuditLog_FullMethodName:      {need: serverOnly},
 
+	forestallpb.Secrets_ListSecrets_FullMethodName:  {need: Viewer, where: leader},
+	forestallpb.Secrets_CreateSecret_FullMethodName: {need: Operator, where: leader, write: true},
+	forestallpb.Secrets_RevealSecret_FullMethodName: {need: Operator, where: leader, write: true}, // so that it is audited
+	forestallpb.Secrets_RotateSecret_FullMethodName: {need: Operator, where: leader, write: true},
+	forestallpb.Secrets_DeleteSecret_FullMethodName: {need: Operator, where: leader, write: true},
+	forestallpb.Secrets_SyncSecrets_FullMethodName:  {need: agentOnly, where: leader},
+
 	forestallpb.Discovery_DiscoverWorkloads_FullMethodName: {need: Operator, where: leader},
 	forestallpb.Discovery_ListWorkloads_FullMethodName:     {need: Operator, where: leader},
 	forestallpb.Discovery_ProposeGroup_FullMethodName:      {need: Operator, where: leader},

@@ -76,6 +76,9 @@ func New(cfg Config) (*grpc.Server, *health.Server) {
 			forestallpb.RegisterServerCertificatesServer(s, certificates)
 		}
 	}
+	if b, ok := cfg.Backend.(SecretBackend); ok {
+		forestallpb.RegisterSecretsServer(s, secretService{backend: b})
+	}
 	if b, ok := cfg.Backend.(CostBackend); ok {
 		forestallpb.RegisterCostServer(s, costService{backend: b})
 	}
