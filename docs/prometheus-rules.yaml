@@ -25,6 +25,14 @@ groups:
         expr: max by (group) (forestall_alert{name="ApprovalWanted"}) > 0
         labels: {severity: warning}
         annotations: {summary: "An operation of {{ $labels.group }} waits for approval: forestall operation list"}
+      - alert: ForestallChangeAwaitsApproval
+        expr: max(forestall_alert{name="ChangeAwaitsApproval"}) > 0
+        labels: {severity: warning}
+        annotations: {summary: "A change needs a second person's approval: forestall approval list"}
+      - alert: ForestallReceiverFailing
+        expr: max(forestall_alert{name="ReceiverFailing"}) > 0
+        labels: {severity: warning}
+        annotations: {summary: "A receiver does not get its alerts and notices: forestall notify list"}
       - alert: ForestallOperationStuck
         expr: max by (group) (forestall_alert{name="OperationStuck"}) > 0
         labels: {severity: critical}
