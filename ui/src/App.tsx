@@ -22,6 +22,7 @@ const Datacenters = lazy(() => import("./pages/Datacenters"));
 const SecurityPage = lazy(() => import("./security/SecurityPage"));
 const ForecastPage = lazy(() => import("./forecast/ForecastPage"));
 const CostPage = lazy(() => import("./cost/CostPage"));
+const Notifications = lazy(() => import("./pages/Notifications"));
 const EditorPage = lazy(() => import("./editor/EditorPage"));
 
 export function App({ signInError }: { signInError?: string }) {
@@ -60,6 +61,7 @@ export function App({ signInError }: { signInError?: string }) {
                   <Route path="/cost" component={CostPage} />
                   <Route path="/models" component={Models} />
                   <Route path="/events" component={Events} />
+                  <Route path="/notifications" component={Notifications} />
                   <Route path="/security" component={SecurityPage} />
                   <Route>
                     <Page title="Page not found">

@@ -4,7 +4,7 @@ import { label } from "../format";
 /** The top-level pages by task. A section opens its first page. */
 const sections: Record<string, [string, ...string[]]> = {
   Overview: [""],
-  Changes: ["operations", "rollouts", "events"],
+  Changes: ["operations", "rollouts", "events", "notifications"],
   Predictions: ["forecast", "models"],
   Infrastructure: ["nodes", "environments", "datacenters", "cost"],
   Security: ["security"],
