@@ -542,8 +542,19 @@ func (t *tx) applyTransition(row *rule, m *pendingTransition) {
 	if row.trigger == TriggerAbort && r.Phase != forestall.Fencing {
 		r.Claim = "" // release a failed candidate for investigation
 	}
-	t.putResource(r)
+	stored := r
+	if t.Has(PositiveProof) && keepsHealthReason(row.trigger, m.before, r) {
+		stored.Reason, stored.Code = m.before.Reason, m.before.Code
+	}
+	t.putResource(stored)
 	t.emitTransition(row, m, r)
+}
+
+// keepsHealthReason reports whether a step of a move leaves r degraded. Its reason must then still
+// explain that, and not the step.
+func keepsHealthReason(trigger Trigger, before, r forestall.Resource) bool {
+	step := slices.Contains([]Trigger{TriggerActivate, TriggerShiftTraffic, TriggerDrain, TriggerRollBack}, trigger)
+	return step && r.Health == before.Health && (r.Health == forestall.HealthDegraded || r.Health == forestall.Unknown) && before.Reason != ""
 }
 
 func (t *tx) emitTransition(row *rule, m *pendingTransition, r forestall.Resource) {
