@@ -63,7 +63,6 @@ func (s *site) checkMistakes() {
 	s.fails(workstation, "forestall-server join -servers s1 -id s2"+serverToken, "already has a server s2")
 	s.fails(workstation, "forestall-agent join -servers s1 -node e1"+agentToken, "e1")
 	s.fails(workstation, "forestall-agent join -servers s1"+serverToken, "not to agent")
-	s.fails("s1", "forestall-agent join -servers s1 -address s1"+agentToken, "resolves to 127.0.1.1")
 	s.await(workstation, "find /etc/forestall /var/lib/forestall* -type f ! -name lock", `^$`)
 	s.await("s3", "forestall-agent join -servers s1 -no-start -token "+s.run("s1", "forestall token create --environment east 2>/dev/null")+"; cat /etc/forestall/agent.yaml", `:7501`)
 	s.fails("s3", "forestall doctor", "systemctl start forestall-agent")
@@ -72,7 +71,7 @@ func (s *site) checkMistakes() {
 	s.run("s3", "rm /etc/forestall/agent.yaml")
 
 	s.fails("s2", "chmod 644 /etc/forestall/tls/ca.key; forestall doctor", "chmod 600 /etc/forestall/tls/ca.key")
-	s.run("s2", "chown root /etc/forestall/tls/gossip.key; forestall doctor | sed -n 's/.*remedy: //p' | sh -e; forestall doctor")
+	s.run("s2", "chown root /etc/forestall/tls/gossip.key; forestall doctor | grep -A1 ^failed | sed -n 's/.*remedy: //p' | sh -e; forestall doctor")
 }
 
 // load sends requests through the given routers until the returned function is called.

@@ -151,10 +151,10 @@ func (s *site) await(host, script, pattern string) (out string) {
 	return out
 }
 
-// awaitHealthy waits until doctor reports no problem.
+// awaitHealthy waits until doctor reports no problem, apart from the steps that a new cluster still needs for production.
 func (s *site) awaitHealthy(host string) string {
 	s.Helper()
-	return s.await(host, "forestall doctor 2>/dev/null", `^(ok .*\n?)+$`)
+	return s.await(host, "forestall doctor 2>/dev/null", `^((ok .*|warning +(allow-lists|metrics|receivers|snapshots|drills|watchdog|encryption|backups|data-loss|routing) .*\n +remedy: .*)\n?)+$`)
 }
 
 // fails checks that script fails with a message that contains want.
@@ -175,10 +175,10 @@ func (s *site) blocks(page, language string) (all []string) {
 	return all
 }
 
-// followGuide runs the guide's commands, each on the host that its comment names.
+// followGuide runs the commands of the guide for separate servers and agents, each on the host that its comment names.
 func (s *site) followGuide() {
 	var token string
-	for _, step := range strings.Split(strings.Join(s.blocks("install.md", "sh"), ""), "# On ")[1:] {
+	for _, step := range strings.Split(strings.Join(s.blocks("install-roles.md", "sh"), ""), "# On ")[1:] {
 		host, script, _ := strings.Cut(strings.TrimPrefix(step, "your "), "\n")
 		out := s.run(host, "%s", strings.ReplaceAll(script, "TOKEN", token))
 		if token = out[strings.LastIndexByte(out, '\n')+1:]; !strings.Contains(script, "token create") {
