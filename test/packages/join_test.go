@@ -11,7 +11,7 @@ import (
 )
 
 // hostFiles lists what a setup may leave on a host.
-const hostFiles = "find /etc/forestall /var/lib/forestall* /root/.config /etc/systemd/system -name 'forestall*.service' -o -path '*forestall*' -type f 2>/dev/null; pgrep -a ^forestall- || true"
+const hostFiles = "find /etc/forestall /var/lib/forestall* /root/.config /etc/systemd/system -name 'forestall*.service' -o -path '*forestall*' -type f 2>/dev/null || true; pgrep -a ^forestall- || true"
 
 // newPublicSite returns hosts that have the programs, only a public address, and Debian's /etc/hosts.
 func newPublicSite(t *testing.T, names ...string) *site {
