@@ -153,8 +153,10 @@ func stopAndStart(ctx context.Context, d drivers.Driver, ref drivers.Ref, role f
 }
 
 // fallbackPath names the file that holds the last spec that was fully in effect.
-func (r *Runner) fallbackPath(id forestall.ResourceID) string {
-	return filepath.Join(r.cfg.Dir, "specs", string(id)+".json")
+func (r *Runner) fallbackPath(id forestall.ResourceID) string { return specPath(r.cfg.Dir, id) }
+
+func specPath(dataDir string, id forestall.ResourceID) string {
+	return filepath.Join(dataDir, "specs", string(id)+".json")
 }
 
 func (r *Runner) saveFallback(ref drivers.Ref, digest string) (err error) {
@@ -180,8 +182,13 @@ func (r *Runner) saveFallback(ref drivers.Ref, digest string) (err error) {
 	return durable.WriteFile(path, data, 0o600)
 }
 
-func (r *Runner) loadFallback(id forestall.ResourceID) (spec forestall.GroupSpec, err error) {
-	data, err := os.ReadFile(r.fallbackPath(id))
+func (r *Runner) loadFallback(id forestall.ResourceID) (forestall.GroupSpec, error) {
+	return StoredSpec(r.cfg.Dir, id)
+}
+
+// StoredSpec returns the last spec that was fully in effect for a resource of the agent with this data directory.
+func StoredSpec(dataDir string, id forestall.ResourceID) (spec forestall.GroupSpec, err error) {
+	data, err := os.ReadFile(specPath(dataDir, id))
 	if err == nil {
 		data, err = durable.Unseal(data)
 	}
@@ -200,6 +207,11 @@ func (r *Runner) wasInEffect(ref drivers.Ref) bool {
 func (r *Runner) removeFallback(id forestall.ResourceID) {
 	r.fallbacks.Delete(id)
 	r.digests.Delete(id)
+	if spec, err := r.loadFallback(id); err == nil && !spec.Capabilities().Unmanaged {
+		if _, err := os.Stat(filepath.Join(r.cfg.Dirs(id), spec.Driver+".json")); err == nil {
+			return // its driver still has a state file, as after a release with --as-is, so forestall leave needs the spec
+		}
+	}
 	if err := os.Remove(r.fallbackPath(id)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		r.cfg.Log.Warn("cannot delete the saved spec of a removed resource", "resource", id, "err", err)
 	}

@@ -57,6 +57,7 @@ const usage = `usage:
   forestall-agent break-glass -help            promote a local standby while the servers are down
   forestall-agent hold-leases -config FILE     keep writers running while you upgrade an agent
                                                that does not support restart_grace
+  forestall-agent check-removal [-config FILE] fail if removing Forestall would stop or block a workload
   forestall-agent version
 
 flags that override FILE:
@@ -80,6 +81,9 @@ var subcommands = map[string]func(ctx context.Context, args []string) error{
 		return breakGlass(ctx, args, os.Stdin, os.Stdout, os.Stderr)
 	},
 	"shutdown":       func(ctx context.Context, args []string) error { return shutDown(ctx, args, os.Stdout) },
+	"check-removal":  func(ctx context.Context, args []string) error { return checkRemoval(ctx, args, os.Stdout) },
+	"release-all":    func(ctx context.Context, args []string) error { return releaseAll(ctx, args, os.Stdout) },
+	"stop-guardians": stopGuardians,
 	"probe":          func(ctx context.Context, args []string) error { return probe(ctx, args, os.Stdout) },
 	"bench":          func(ctx context.Context, args []string) error { return bench(ctx, args, os.Stdout) },
 	"bench-workload": func(ctx context.Context, args []string) error { return benchWorkload(ctx, args) },

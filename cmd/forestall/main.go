@@ -30,6 +30,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/federation"
 	"github.com/forestall/forestall/cmd/forestall/internal/group"
 	"github.com/forestall/forestall/cmd/forestall/internal/hostsetup"
+	"github.com/forestall/forestall/cmd/forestall/internal/leave"
 	"github.com/forestall/forestall/cmd/forestall/internal/node"
 	"github.com/forestall/forestall/cmd/forestall/internal/operation"
 	"github.com/forestall/forestall/cmd/forestall/internal/prediction"
@@ -72,7 +73,7 @@ func rootCommand(env *cli.Env) *cobra.Command {
 	}
 	cmd.SetVersionTemplate("{{.Version}}\n")
 	env.AddGlobalFlags(cmd)
-	cli.AddSection(cmd, "Setup", hostsetup.InitCommand(env), hostsetup.JoinCommand(env))
+	cli.AddSection(cmd, "Setup", hostsetup.InitCommand(env), hostsetup.JoinCommand(env), leave.Command(env))
 	cli.AddSection(cmd, "Status", cluster.StatusCommand(env), explain.Command(env), cluster.EventsCommand(env), group.LogsCommand(env), prediction.ForecastCommand(env), cluster.DoctorCommand(env), security.UICommand(env))
 	cli.AddSection(cmd, "Workload", node.DiscoverCommand(env), group.Command(env), group.ResourceCommand(env), operation.Command(env), rollout.Command(env), approval.Command(env))
 	cli.AddSection(cmd, "Automation", automation.Command(env), automation.PauseCommand(env), automation.MaintenanceCommand(env), automation.KillSwitchCommand(env), automation.StormCommand(env))

@@ -218,11 +218,11 @@ func (v *vm) deleteExceptDisk(ctx context.Context) error {
 	return errors.Join(v.DeleteVolumes(v.Volumes[1:]...), v.Undefine(v.domain()))
 }
 
-// Release leaves the domain as it is and restores its autostart flag.
+// Release leaves the domain as it is and restores its autostart flag, unless the VM has moved to another node.
 func (d *Driver) Release(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 	err := leave(ctx, ref, func(v *vm) error {
 		v.removeCopy(ctx)
-		if s, err := v.state(); err != nil || !v.Autostart || s == undefined || s == migrated {
+		if s, err := v.state(); err != nil || !v.Autostart || ref.Role == forestall.RoleStandby || s == undefined || s == migrated {
 			return err
 		}
 		return v.DomainSetAutostart(v.domain(), 1)

@@ -17,6 +17,7 @@ import (
 	"github.com/forestall/forestall/drivers/internal/dbserver"
 	"github.com/forestall/forestall/drivers/internal/dispose"
 	"github.com/forestall/forestall/drivers/internal/prereq"
+	"github.com/forestall/forestall/drivers/internal/standalone"
 	"github.com/forestall/forestall/internal/db/binlog"
 )
 
@@ -29,6 +30,7 @@ type adopted struct {
 	Options     string   `json:"options,omitempty"` // its command line and persisted variables, as lines of an option file
 	ErrorLog    string   `json:"error_log,omitempty"`
 	Indexes     []string `json:"indexes,omitempty"` // of its binary and relay logs
+	Unit        string   `json:"unit,omitempty"`    // the systemd unit that ran it
 	// Displaced holds the values that the driver's variables had before the adoption.
 	Displaced map[string]string `json:"displaced,omitempty"`
 	Replica   bool              `json:"replica,omitempty"` // it was adopted as a standby
@@ -83,7 +85,7 @@ func (s *server) adopt(ctx context.Context, target forestall.AdoptSpec) error {
 	if err := os.Symlink(ad.Data, s.dir.Data()); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	if err := cmp.Or(dbserver.SyncDir(s.dir.String()), ad.endOptionFile(writeBlock)); err != nil {
+	if err := cmp.Or(dbserver.SyncDir(s.dir.String()), ad.endOptionFile(writeBlock), standalone.Reclaim(ctx, ad.Unit, "KillSignal=SIGKILL")); err != nil {
 		return err
 	}
 	s.watch.Announce(s.ref.Resource)
@@ -119,6 +121,7 @@ func (s *server) claim(ctx context.Context, target forestall.AdoptSpec) error {
 	if len(blocking) > 0 {
 		return fmt.Errorf("adoption is blocked: %s: %w", strings.Join(blocking, "; "), forestall.ErrRefused)
 	}
+	in.found.Unit = standalone.UnitOf(ctx, in.process.PID)
 	return s.change(func(r *record) {
 		if r.Adopted, r.Port, r.ServerID = &in.found, target.Port, uint32(in.variables.Int("server_id")); !in.Replica {
 			r.Activated, r.Handover = (&process{Proc: in.process}).identity(), in.variables.On("rpl_semi_sync_source_enabled")

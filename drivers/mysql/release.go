@@ -1,15 +1,19 @@
 package mysql
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
 	"os"
+	"path/filepath"
 	"slices"
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/internal/dispose"
+	"github.com/forestall/forestall/drivers/internal/standalone"
+	"github.com/forestall/forestall/internal/host/procset"
 )
 
 // Release implements drivers.Releaser. The server keeps running in its role, and later starts in that role.
@@ -25,13 +29,17 @@ func (s *server) release(ctx context.Context) (res drivers.Result, err error) {
 	if ad == nil {
 		err = s.checkProvisioned(ctx)
 	}
+	if err == nil && s.r.Writer && s.ref.Role == forestall.RoleStandby { // it was replaced while its host was down
+		s.ref.How = forestall.FenceImmediate
+		err = s.stop(ctx)
+	}
 	if err == nil && s.running() != nil {
 		err = s.restoreVariables(ctx)
 	}
 	if err != nil {
 		return res, err
 	}
-	primary := s.r.Writer || s.isPrimary()
+	primary := s.r.Writer || s.isPrimary() || s.r.Fenced && s.ref.Role == forestall.RoleWriter
 	role := "\n[mysqld]\nread_only = ON\nevent_scheduler = OFF\n"
 	if primary {
 		role = fmt.Sprintf("\n[mysqld]\nread_only = OFF\nloose_super_read_only = OFF\nevent_scheduler = %s\n", map[bool]string{true: "ON", false: "OFF"}[s.runsEvents()])
@@ -39,13 +47,15 @@ func (s *server) release(ctx context.Context) (res drivers.Result, err error) {
 	res.Message = "the accounts and the schema named forestall remain, because standbys may use them"
 	switch {
 	case ad == nil:
-		res.Message += "; start the server with --defaults-file=" + s.optionFile()
-		err = s.writeOptions(s.chosenOptions(s.r.Shared.Persisted), s.optionLines("loose_", s.inheritable(s.r.Shared.Variables))+role)
 	case ad.Replica != primary: // its own options describe its role
 		err = ad.endOptionFile("")
 	case ad.hasWriteBlock():
 		res.Message += "; the server's role has changed, so " + ad.lastOptionFile() + " now ends with read_only and event_scheduler"
 		err = ad.endOptionFile(role)
+	}
+	service := s.service(ctx, primary)
+	if err == nil && len(service.Command) > 0 {
+		err = s.writeOptions(s.chosenOptions(s.r.Shared.Persisted), s.optionLines("loose_", s.inheritable(s.r.Shared.Variables))+role)
 	}
 	if err == nil && s.ref.LetGo != nil {
 		err = s.ref.LetGo(ctx)
@@ -53,10 +63,45 @@ func (s *server) release(ctx context.Context) (res drivers.Result, err error) {
 	if err != nil {
 		return res, err
 	}
-	if s.forget(); ad == nil {
+	supervision, err := standalone.HandOver(ctx, service)
+	if err != nil {
+		return res, err
+	}
+	res.Message = supervision + "; " + res.Message
+	switch s.forget(); {
+	case ad == nil:
 		return res, stateFile.Remove(s.dir, s.passwordPath())
+	case len(service.Command) > 0:
+		return res, stateFile.Remove(s.dir, s.passwordPath(), s.dir.Data(), s.dir.Drill().String())
 	}
 	return res, stateFile.Remove(s.dir, s.dir.Data(), s.dir.Conf(), s.dir.Run(), s.dir.Drill().String())
+}
+
+// service describes the released server. It has no command if it starts with the operator's own unit or command.
+func (s *server) service(ctx context.Context, primary bool) standalone.Service {
+	service := standalone.Service{
+		Ref: s.ref, Role: standalone.Standby, Address: s.r.Address(s.ref.Host), Data: s.paths().Data, Account: s.account,
+		Members: func() ([]procset.Proc, error) { return members(s.dir) },
+		// A starting server deletes the temporary tables of any other that shares the directory.
+		Settings: []string{"PrivateTmp=yes"},
+	}
+	if p := s.running(); p != nil {
+		service.Main = p.Proc
+	}
+	switch {
+	case primary:
+		service.Role = standalone.Primary
+	case s.r.Fenced:
+		service.Role = standalone.Former
+	}
+	if ad := s.r.Adopted; ad != nil {
+		service.Unit, service.SocketDir, service.Settings = cmp.Or(ad.Unit, standalone.UnitOf(ctx, service.Main.PID)), filepath.Dir(ad.Socket), nil
+		if s.ref.Role == forestall.RoleNone || standalone.Obstacle(s.ref.Dir) != "" || standalone.Installed(ctx, service.Unit) {
+			return service
+		}
+	}
+	service.Command = append([]string{s.spec.Server}, s.defaultsArgs()...)
+	return service
 }
 
 func (s *server) restoreVariables(ctx context.Context) error {
@@ -89,6 +134,7 @@ func (d *Driver) Deprovision(ctx context.Context, ref drivers.Ref) (drivers.Resu
 		err = Stop(ctx, ref.Dir)
 		return drivers.Result{Empty: err == nil, Message: "there is no server"}, ref.Wrap("deprovision", err)
 	case r.Adopted != nil && !r.OwnData && (ref.Role == forestall.RoleNone || !r.Writer && !r.Fenced && r.Link.Source == ""): // the rollback of an adoption
+		ref.Role = forestall.RoleNone
 		res, err := d.Release(ctx, ref)
 		res.Empty = err == nil && !r.Writer
 		return res, err

@@ -11,13 +11,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/forestall/forestall/api/forestall"
-	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/internal/standalone"
 	"github.com/forestall/forestall/drivers/owned"
-	"github.com/forestall/forestall/internal/file/durable"
-	"github.com/forestall/forestall/internal/host/procset"
 )
 
 // adopted holds the file locations of a server that Forestall did not create. The files are
@@ -37,6 +33,8 @@ type adopted struct {
 	Copied bool `json:"copied,omitempty"`
 	// Output is the file that received the server's standard error at the adoption, if any.
 	Output string `json:"output,omitempty"`
+	// Unit is the systemd unit that ran the server at the adoption, if any.
+	Unit string `json:"unit,omitempty"`
 }
 
 // takenOver reports whether the server still runs on the operator's original data and its
@@ -134,6 +132,9 @@ func (s *server) adopt(ctx context.Context, target forestall.AdoptSpec) error {
 	facts, err := s.examine(ctx)
 	if err == nil {
 		err = s.takeOver(ctx, a, facts)
+	}
+	if err == nil {
+		err = standalone.Reclaim(ctx, ad.Unit)
 	}
 	if err != nil {
 		after, cancel := context.WithTimeout(context.WithoutCancel(ctx), 3*time.Second)
@@ -302,7 +303,7 @@ func (s *server) undo(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := s.restoreOperatorFiles(); err != nil {
+	if err := errors.Join(s.restoreOperatorFiles(), standalone.Restore(ctx, s.r.Adopted.Unit)); err != nil {
 		return err
 	}
 	if _, runs := s.dir.postmaster(); runs {
@@ -320,143 +321,4 @@ func (s *server) undo(ctx context.Context) error {
 		return err
 	}
 	return dropSlot(ctx, s.ref, source)
-}
-
-// Release implements drivers.Releaser. It stops managing the server without restarting
-// it or closing a session. A primary stops waiting for Forestall's standbys and starts
-// as a primary from then on. A standby keeps replicating. Afterwards the driver
-// rejects every task for the directory except a new adoption.
-func (d *Driver) Release(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
-	if !Owns(ref.Dir) {
-		return drivers.Result{Message: "the server is already unmanaged"}, nil
-	}
-	s, err := d.admit(ref)
-	if err != nil {
-		return drivers.Result{}, ref.Wrap("release", err)
-	}
-	message, err := s.release(ctx)
-	return drivers.Result{Address: s.r.Address(ref.Host), Message: message}, ref.Wrap("release", err)
-}
-
-func (s *server) release(ctx context.Context) (message string, err error) {
-	if message = "an earlier attempt released the server"; !s.r.Released {
-		if message, err = s.stopManaging(ctx); err != nil {
-			return "", err
-		}
-	}
-	standalone := s.r.Adopted != nil && (s.r.Source == "" || s.r.Writer) // a standby still needs Forestall's settings
-	if _, runs := s.dir.postmaster(); standalone && runs {
-		if err := reload(s.dir); err != nil {
-			return "", err
-		}
-	}
-	if s.ref.LetGo != nil {
-		if err := s.ref.LetGo(ctx); err != nil {
-			return "", err
-		}
-	}
-	if standalone {
-		for _, name := range []string{s.dir.Run(), s.dir.Conf(), s.dir.Drill().String(), s.dir.copy(), s.dir.Data()} {
-			if err := os.RemoveAll(name); err != nil {
-				return "", err
-			}
-		}
-	}
-	return message, durable.Remove(s.dir.At(string(stateFile)))
-}
-
-// stopManaging makes the server independent of Forestall and records that. It is
-// idempotent.
-func (s *server) stopManaging(ctx context.Context) (string, error) {
-	if !s.dir.exists() || s.r.Rewinding {
-		return "", fmt.Errorf("%s has no complete data directory to release; deprovision the resource instead: %w", s.dir.Data(), forestall.ErrRefused)
-	}
-	a, err := accountOf(s.ref.Spec.Postgres)
-	if err != nil {
-		return "", err
-	}
-	_, runs := s.dir.postmaster()
-	if err := s.change(func(r *record) { r.Sync, r.Settled = forestall.SyncSet{}, false }); err != nil {
-		return "", err
-	}
-	if err := s.configure(a, mode{released: true}); err != nil {
-		return "", err
-	}
-	notes := []string{"the server was not running"}
-	if runs {
-		if notes, err = s.detachStandbys(ctx); err != nil {
-			return "", err
-		}
-	}
-	// Rewrite postmaster.opts. Otherwise `pg_ctl restart` would reuse the command-line options
-	// that block a promotion.
-	opts := fmt.Sprintf("%s \"-D\" \"%s\"", filepath.Join(s.ref.Spec.Postgres.BinDir, "postgres"), procset.Resolved(s.dir.Data()))
-	if s.r.Adopted != nil {
-		opts += fmt.Sprintf(" \"-c\" \"config_file=%s\"", s.r.Adopted.Config)
-	}
-	if err := a.Write(s.dir.Data(), "postmaster.opts", []byte(opts+"\n")); err != nil {
-		return "", err
-	}
-	if s.r.Writer || s.r.adoptionPending() && !s.r.Adopted.Standby {
-		if err := os.Remove(filepath.Join(s.dir.Data(), standbySignal)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return "", err
-		}
-	}
-	switch {
-	case s.r.Adopted == nil:
-		notes = append(notes, fmt.Sprintf("its data is in %s and its settings are in %s", s.dir.Data(), filepath.Join(s.dir.Conf(), ourConf)))
-	case s.r.Source == "" || s.r.Writer:
-		notes = append(notes, "Forestall's lines were removed from its files")
-		// The restored files take effect at the next reload, after the release has been recorded.
-		// Until then the agent must still be able to connect.
-		err = errors.Join(s.restoreOperatorFiles(), os.RemoveAll(filepath.Join(s.r.Adopted.Data, sharedFile)))
-		if err == nil && len(s.ref.Spec.Postgres.AdoptReplicas) > 0 && s.r.SyncHandover == "" {
-			// Adoption changed the replicas' application names, so the original
-			// synchronous_standby_names would no longer match them.
-			notes = append(notes, "commits are asynchronous until you set synchronous_standby_names")
-			err = s.r.files(s.dir).edit(a, func(settings, system map[string]string) {
-				delete(settings, "synchronous_standby_names")
-				delete(system, "synchronous_standby_names")
-			})
-		}
-	default:
-		notes = append(notes, "it keeps replicating with the settings in "+s.dir.Conf())
-	}
-	if err != nil {
-		return "", err
-	}
-	return strings.Join(notes, "; "), s.change(func(r *record) { r.Released = true })
-}
-
-// detachStandbys stops the server from waiting for Forestall's standbys, and drops their
-// unused slots so that they cannot fill the disk.
-func (s *server) detachStandbys(ctx context.Context) ([]string, error) {
-	if err := reload(s.dir); err != nil {
-		return nil, err
-	}
-	if err := s.awaitSettings(ctx, [][2]string{{"synchronous_standby_names", s.r.handover(s.ref.Spec.Postgres)}}); err != nil {
-		return nil, err
-	}
-	if err := s.dropSlotsOf(ctx, ""); err != nil {
-		return nil, err
-	}
-	for name := range s.r.SlotCopies { // nothing would advance it, so it would hold back vacuum on the primary
-		if err := s.withSession(ctx, func(c *pgx.Conn) error { return dropLogicalSlot(ctx, c, name) }); err != nil {
-			return nil, err
-		}
-	}
-	var used int
-	var crash string
-	err := s.queryLocal(ctx, "SELECT (SELECT count(*) FROM pg_replication_slots WHERE left(slot_name, length('"+slotPrefix+"')) = '"+slotPrefix+"'), current_setting('restart_after_crash')", &used, &crash)
-	if err != nil {
-		return nil, err
-	}
-	notes := []string{"the server keeps running"}
-	if used > 0 {
-		notes = append(notes, fmt.Sprintf("%d standby slots are still in use; drop them when you remove those standbys", used))
-	}
-	if crash == "off" { // set on the server's command line
-		notes = append(notes, "restart_after_crash stays off until the next restart, so a backend crash stops the server")
-	}
-	return notes, nil
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers/internal/logfile"
+	"github.com/forestall/forestall/drivers/internal/standalone"
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/host/procset"
 )
@@ -41,6 +42,9 @@ func findPostmaster(dataDir string) (foreignServer, error) {
 	}
 	s.process, _ = readProcess(pid)
 	s.port, s.sockets = strings.TrimSpace(lines[3]), lines[4]
+	if s.sockets != "" && s.sockets[0] != '@' && !filepath.IsAbs(s.sockets) { // as for a server that Forestall has released
+		s.sockets = filepath.Join(s.data, s.sockets)
+	}
 	return s, nil
 }
 
@@ -52,6 +56,7 @@ func (s *server) find(ctx context.Context, a owned.Account, target forestall.Ado
 		return adopted{}, err
 	}
 	ad := adopted{Data: found.data, Sockets: found.sockets, Config: configOf(found.args, found.data), Output: logfile.Redirected(found.pid, 2)}
+	ad.Unit = standalone.UnitOf(ctx, found.pid)
 	_, err = os.Lstat(filepath.Join(ad.Data, standbySignal))
 	ad.Standby = err == nil
 	field := "postgres.adopt"

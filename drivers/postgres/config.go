@@ -105,9 +105,13 @@ func (s *server) settings(m mode) (string, error) {
 		if err != nil {
 			return "", err
 		}
+		ssl := sslOptions(s.ref)
+		if m.released && spec.TLS == forestall.TLSIssued { // the certificate will expire, so the password authenticates the source instead
+			ssl = conninfo("sslmode", "require", "channel_binding", "require")
+		}
 		set("primary_slot_name", slotName(s.ref.Resource))
 		set("primary_conninfo", conninfo("host", host, "port", strconv.Itoa(int(port)), "user", spec.User, "dbname", database, "application_name", string(s.ref.Resource),
-			"passfile", filepath.Join(s.dir.Run(), passFile))+" "+sslOptions(s.ref)+" "+conninfo("connect_timeout", "2", "options", senderOptions(spec)))
+			"passfile", filepath.Join(s.dir.Run(), passFile))+" "+ssl+" "+conninfo("connect_timeout", "2", "options", senderOptions(spec)))
 	}
 	if m.blockStart {
 		// An invalid data_directory makes any new start fail. The running server is not affected,

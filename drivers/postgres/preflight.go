@@ -11,6 +11,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/internal/standalone"
 )
 
 // Finding is the result of a preflight check that an operator should see before
@@ -371,6 +372,8 @@ func managersOf(h host, settings map[string]string, extensions []Extension) []Ma
 	if at := slices.IndexFunc(h.procs, func(q process) bool { return q.pid == h.postmaster }); at >= 0 {
 		switch unit := h.procs[at].unit; {
 		case unit == "" || len(out) > 0: // the unit belongs to a manager found above
+		case standalone.Released(unit):
+			out = append(out, Manager{Name: "systemd unit " + unit, How: "a release by Forestall has set it up", Remedy: "none; the adoption disables the unit", Rests: true})
 		case slices.Contains(h.started, unit):
 			in("systemd unit "+unit, "it starts at boot", fmt.Sprintf("run systemctl disable %s, which leaves the server running; on Debian, also set manual in the cluster's start.conf and run systemctl daemon-reload", unit), true)
 		default:

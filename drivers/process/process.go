@@ -142,6 +142,9 @@ func (d *Driver) Check(spec forestall.GroupSpec) error {
 // is then frozen: it uses memory but no CPU, and catches up when activated.
 // A cold standby gets only a directory and a port.
 func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
+	if released(ref.Dir) {
+		return drivers.Result{}, ref.Wrap("provision", stateFile.CheckUnused(owned.PlaceOf(ref.Dir)))
+	}
 	if ref.Tier == forestall.Cold {
 		r, err := change(ctx, ref, func(r *record) (err error) {
 			if !r.alive() {
@@ -379,6 +382,9 @@ func (d *Driver) runDrill(ctx context.Context, ref, copyRef drivers.Ref, own rec
 // Deprovision implements drivers.Driver. It does not touch a directory that has no
 // state file or belongs to another resource.
 func (d *Driver) Deprovision(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
+	if released(ref.Dir) { // the rollback of a Provision that was refused
+		return drivers.Result{Empty: true, Message: "the directory belongs to a released instance, and was left unchanged"}, nil
+	}
 	keptAt, err := d.remove(ctx, ref)
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("deprovision", err)

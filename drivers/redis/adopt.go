@@ -13,6 +13,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/internal/standalone"
 	"github.com/forestall/forestall/internal/db/resp"
 	"github.com/forestall/forestall/internal/host/procset"
 )
@@ -33,6 +34,8 @@ type adopted struct {
 	Users    map[string]adoptedUser `json:"users"`
 	// Output is the file that received the server's standard output, if any.
 	Output string `json:"output,omitempty"`
+	// Unit is the systemd unit that ran the server, if any.
+	Unit string `json:"unit,omitempty"`
 }
 
 // recordedSettings are needed to restart an adopted server on its data, to read its log, or to release it.
@@ -98,6 +101,7 @@ func (d *Driver) adopt(ctx context.Context, ref drivers.Ref, r *record, target f
 		if len(problems) > 0 {
 			return fmt.Errorf("adoption is blocked: %s: %w", strings.Join(problems, "; "), forestall.ErrRefused)
 		}
+		found.Unit = standalone.UnitOf(ctx, found.PID)
 		if err := r.change(p, func(r *record) {
 			r.Adopted, r.Adopting, r.Port, r.Server, r.AgentPassword = &found, true, target.Port, ref.Spec.Redis.Server, rand.Text()
 		}); err != nil {
@@ -134,7 +138,7 @@ func (d *Driver) takeOver(ctx context.Context, ref drivers.Ref, p resourceDir, r
 	if err := applyUsers(ctx, ref, *r, c, ""); err != nil {
 		return err
 	}
-	if err := addWriteBlock(r.Adopted.Config); err != nil {
+	if err := errors.Join(addWriteBlock(r.Adopted.Config), standalone.Reclaim(ctx, r.Adopted.Unit)); err != nil {
 		return err
 	}
 	if ref.Source != "" {

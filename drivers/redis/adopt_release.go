@@ -10,6 +10,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/internal/standalone"
 	"github.com/forestall/forestall/internal/db/resp"
 )
 
@@ -43,16 +44,19 @@ func (d *Driver) releaseAdopted(ctx context.Context, ref drivers.Ref, p resource
 			message += "; restart it to restore its users and replication login: " + err.Error()
 		}
 	}
-	if ref.LetGo != nil {
-		if err := ref.LetGo(ctx); err != nil {
-			return "", err
-		}
+	supervision, err := handOver(ctx, ref, p, r)
+	if err != nil {
+		return "", err
 	}
+	message = supervision + "; " + message
 	d.reloads.Delete(ref.Dir)
 	d.drifts.Delete(p.String())
 	closeReserve(p)
 	if runs && q.Bears(p.Marker()) { // it still uses the resource's directory
-		return fmt.Sprintf("%s; stop process %d before you start its service", message, q.PID), stateFile.Remove(p.Place)
+		if standalone.UnitOf(ctx, q.PID) == "" {
+			message += fmt.Sprintf("; stop process %d before you start its service", q.PID)
+		}
+		return message, stateFile.Remove(p.Place)
 	}
 	return message, stateFile.Remove(p.Place, p.Data(), p.Drill().String(), p.Run(), p.Conf(), p.Log())
 }

@@ -30,7 +30,6 @@ import (
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/db/redislogin"
 	"github.com/forestall/forestall/internal/db/resp"
-	"github.com/forestall/forestall/internal/file/durable"
 )
 
 // Config configures a Driver.
@@ -407,55 +406,6 @@ func (d *Driver) Restart(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 	return res, ref.Wrap("restart", err)
 }
 
-// Release implements drivers.Releaser. The server keeps running. For a primary,
-// Release removes the start-up write block from redis.conf. A replica's source is not
-// stored there, so it restarts read-only and without replicating.
-func (d *Driver) Release(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
-	if !Owns(ref.Dir) {
-		return drivers.Result{Message: "already released"}, nil
-	}
-	r, err := stateFile.Admit(ref)
-	if err != nil {
-		return drivers.Result{}, ref.Wrap("release", err)
-	}
-	message, err := d.release(ctx, ref, dirOf(ref.Dir), r)
-	return drivers.Result{Address: r.Address(ref.Host), Message: message}, ref.Wrap("release", err)
-}
-
-func (d *Driver) release(ctx context.Context, ref drivers.Ref, p resourceDir, r record) (string, error) {
-	if r.Source != "" {
-		_ = releaseLogin(ctx, ref, p) // a stopped or unresponsive server must not block a release
-	}
-	if r.Adopted != nil {
-		return d.releaseAdopted(ctx, ref, p, r)
-	}
-	if adoptionRefused(ref, r) {
-		return "the server was not changed", errors.Join(removeScratch(ctx, resourceDir{p.Drill()}), stateFile.Remove(p.Place))
-	}
-	message := "the replica keeps running and will be read-only when restarted with"
-	if r.Writer {
-		a, err := owned.AccountOf(ref.Spec.Redis.OSUser, defaultOSUser)
-		if err != nil {
-			return "", err
-		}
-		r.AgentPassword = ""
-		text, err := configuration(ref, p, r, false)
-		if err != nil {
-			return "", err
-		}
-		if err := p.configure(a, text+"min-replicas-to-write "+wantedMinReplicas(ref)+"\n"); err != nil {
-			return "", err
-		}
-		message = "the primary keeps running and will accept writes when restarted with"
-	}
-	if ref.LetGo != nil {
-		if err := ref.LetGo(ctx); err != nil {
-			return "", err
-		}
-	}
-	return fmt.Sprintf("%s: %s %s", message, ref.Spec.Redis.Server, p.conf()), durable.Remove(p.At(string(stateFile)))
-}
-
 // wantedMinReplicas returns the spec's min-replicas-to-write, which defaults to 0.
 func wantedMinReplicas(ref drivers.Ref) string {
 	return cmp.Or(settings(ref)[minReplicas], "0")
@@ -590,6 +540,7 @@ func takeSnapshot(ref drivers.Ref, p, scratch resourceDir) error {
 // write block.
 func (d *Driver) Deprovision(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 	if revertsAdoption(ref) {
+		ref.Role = forestall.RoleNone
 		return d.Release(ctx, ref)
 	}
 	keptAt, err := d.remove(ctx, ref)

@@ -190,16 +190,16 @@ func (d *Driver) reconnect(ctx context.Context, ref drivers.Ref, p resourceDir, 
 }
 
 // releaseLogin lets a released replica reconnect after a restart of its source.
-func releaseLogin(ctx context.Context, ref drivers.Ref, p resourceDir) error {
+func releaseLogin(ctx context.Context, ref drivers.Ref, p resourceDir) (linked bool, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	c, err := connectLocal(ctx, ref, p)
 	if err != nil {
-		return err
+		return false, err
 	}
 	defer c.Close()
 	if s, err := queryState(ctx, c); err != nil || !s.linked { // it may have data that its source lacks
-		return err
+		return false, err
 	}
-	return run(ctx, c, []string{"CONFIG", "SET", "masteruser", adminUser})
+	return true, run(ctx, c, []string{"CONFIG", "SET", "masteruser", adminUser})
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/internal/contain"
+	"github.com/forestall/forestall/drivers/internal/standalone"
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/file/durable"
 	"github.com/forestall/forestall/internal/host/procset"
@@ -48,11 +49,30 @@ ExecCondition=+/usr/bin/test -e %s
 `, r.Group, r.permit())
 }
 
+func (r record) orphanCheck() string {
+	return filepath.Join(unitDir, r.Unit+".d", "zz-forestall-check.conf")
+}
+
+// writeOrphanCheck makes a start fail with a message if the gate is closed and the agent's program was deleted.
+// The gate alone would skip the start silently. It is a separate file, because earlier releases accept only their
+// own text of the gate.
+func (r record) writeOrphanCheck() error {
+	agent, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	const script = `[ -e "$0" ] || [ -e "$1" ] || [ ! -e "$2" ] || { echo "$3" >&2; exit 255; }`
+	message := fmt.Sprintf("Forestall was removed, but its start gate still blocks %s. If no other host runs this service, run: grep -lE '[ /]%s[.]?$' %s/zz-forestall*.conf | xargs rm; systemctl daemon-reload",
+		r.Unit, r.Resource, filepath.Join(unitDir, "*.d"))
+	text := r.companionHeader() + "[Service]\nExecCondition=+" + standalone.CommandLine("/bin/sh", "-c", script, agent, r.permit(), r.dropIn(), message) + "\n"
+	return durable.WriteFile(r.orphanCheck(), []byte(text), 0o644)
+}
+
 // checkGate returns an error unless the unit's start gate drop-in is loaded and would survive
 // a reboot.
 func (r record) checkGate(u unit) error {
 	content, err := os.ReadFile(r.dropIn())
-	loaded := slices.ContainsFunc(u.commands("ExecCondition"), func(c []string) bool { return slices.Contains(c, r.permit()) })
+	loaded := slices.ContainsFunc(u.commands("ExecCondition"), func(c []string) bool { return c[len(c)-1] == r.permit() })
 	if err != nil || string(content) != r.gate() || !loaded || !r.Gated {
 		return fmt.Errorf("systemd can start %s without a lease, because the start gate %s is not in effect", r.Unit, r.dropIn())
 	}
@@ -134,7 +154,8 @@ func (d *Driver) installGate(ctx context.Context, r record) error {
 	if err := r.checkGateable(u); err != nil {
 		return err
 	}
-	if err := cmp.Or(os.MkdirAll(filepath.Dir(r.dropIn()), 0o755), durable.WriteFile(r.dropIn(), []byte(r.gate()), 0o644), d.systemd.reload(ctx)); err != nil {
+	if err := cmp.Or(os.MkdirAll(filepath.Dir(r.dropIn()), 0o755), durable.WriteFile(r.dropIn(), []byte(r.gate()), 0o644),
+		r.writeOrphanCheck(), os.RemoveAll(r.standbyBlock()), d.systemd.reload(ctx)); err != nil {
 		return fmt.Errorf("install the start gate: %w", err)
 	}
 	u, err = d.systemd.status(ctx, r.Unit)
@@ -185,7 +206,7 @@ func (d *Driver) removeGate(ctx context.Context, r record) error {
 	}
 	content, err := os.ReadFile(r.dropIn())
 	if string(content) == r.gate() {
-		err = durable.Remove(r.dropIn())
+		err = errors.Join(os.RemoveAll(r.orphanCheck()), durable.Remove(r.dropIn()))
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err

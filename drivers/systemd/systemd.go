@@ -1,6 +1,6 @@
 // Package systemd is the driver for installed systemd services. It adopts a running unit
-// without a restart, and keeps a stopped unit as a warm standby. It never creates,
-// deletes, enables or disables a unit.
+// without a restart, and keeps a stopped unit as a warm standby. It never creates or
+// deletes a unit, and enables or disables one only when it stops managing it.
 package systemd
 
 import (
@@ -369,31 +369,12 @@ func (d *Driver) Deprovision(ctx context.Context, ref drivers.Ref) (drivers.Resu
 	if err != nil {
 		return drivers.Result{}, err
 	}
+	if ref.Role = forestall.RoleNone; stops || r.Warm {
+		ref.Role = forestall.RoleStandby
+	}
 	result, err := d.Release(ctx, ref)
 	result.Empty = err == nil && (stops || r.Unit == "")
 	return result, err
-}
-
-// Release implements drivers.Releaser.
-func (d *Driver) Release(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
-	r, there, err := stateFile.Leave(ref)
-	if err == nil {
-		err = d.removeGate(ctx, r)
-	}
-	if err == nil && ref.LetGo != nil {
-		err = ref.LetGo(ctx)
-	}
-	if place := owned.PlaceOf(ref.Dir); err == nil && there {
-		d.ready.Forget(ref)
-		d.latest.Delete(ref.Resource)
-		d.readyRuns.Delete(ref.Resource)
-		d.servers.Forget(ref)
-		err = stateFile.Remove(place, place.Log())
-	}
-	if r.Gated && r.Warm {
-		return drivers.Result{Message: "removed the start gate; disable " + r.Unit + " if it must not start at boot"}, err
-	}
-	return drivers.Result{Message: "the unit is left to systemd"}, err
 }
 
 // Reload implements drivers.Reloader. A gate can be opened only under the lease, so a
@@ -403,6 +384,9 @@ func (d *Driver) Reload(ctx context.Context, ref drivers.Ref) ([]forestall.Pendi
 	r, err := stateFile.Read(owned.PlaceOf(ref.Dir))
 	if err == nil && r.Gated {
 		err = d.gateCompanions(ctx, ref.Dir, &r)
+	}
+	if _, missing := os.Stat(r.orphanCheck()); err == nil && r.Gated && missing != nil { // an earlier release installed the gate
+		err = cmp.Or(r.writeOrphanCheck(), d.systemd.reload(ctx))
 	}
 	if err != nil || !needsGate(ref.Spec) || !r.Managed || r.checkGate(d.lastStatus(ref.Resource)) == nil {
 		return nil, err

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/internal/standalone"
 	"github.com/forestall/forestall/internal/host/command"
 	"github.com/forestall/forestall/internal/host/procset"
 	"github.com/forestall/forestall/internal/lazyregexp"
@@ -39,7 +40,7 @@ func Supervision(ctx context.Context, server procset.Proc) (s Supervisor) {
 	}
 	cgroups, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", server.PID))
 	match := serviceUnit.FindSubmatch(cgroups)
-	if match == nil || parent != "systemd" {
+	if match == nil || parent != "systemd" || standalone.Released(string(match[1])) { // the adoption disables a released unit
 		return s
 	}
 	unit := string(match[1])

@@ -46,8 +46,8 @@ func releaseCommand(env *cli.Env) *cobra.Command {
 	var dry, stopStandbys, asIs, detach bool
 	c := &cobra.Command{
 		Use: "release GROUP", Short: "Stop managing a group and leave its resources running",
-		Long: "Nothing is restarted. The routers stop listening on the group's address, which ends the sessions that use it; other\nsessions continue. A PostgreSQL or MySQL primary no longer waits for standbys, and your own tools can start it as a primary again.\n\n" +
-			"Standbys keep running too, and you must drop their replication slots when you remove them. With --stop-standbys,\nForestall removes them first. Use --as-is if an agent is permanently gone: the group is deleted immediately, and\nForestall's changes to its servers remain.",
+		Long: "Nothing is restarted. Each database and active instance gets a systemd unit, or its own unit back, which restarts it after a\ncrash and at boot. The command prints its unit, address and data directory. The routers stop listening on the group's\naddress, which ends the sessions that use it; other sessions continue. A primary no longer waits for standbys.\n\n" +
+			"Standbys keep running too, and you must drop their replication slots when you remove them. With --stop-standbys,\nForestall removes them first. Use --as-is if an agent is permanently gone: the group is deleted immediately, and\nForestall's changes to its servers remain until you run forestall leave on their hosts.",
 		Example: "  forestall group release orders --dry-run\n  forestall group release orders --stop-standbys", Args: cobra.ExactArgs(1),
 	}
 	f := c.Flags()
@@ -107,17 +107,7 @@ func deleteGroup(ctx context.Context, env *cli.Env, r *forestallpb.DeleteGroupRe
 	inProgress := r.GetDisposition() != forestallpb.Disposition_DISPOSITION_RELEASE && len(d.GetResources()) > 0
 	var messages []string
 	if inProgress && !detach && !dry {
-		if err := operation.AwaitGroups(ctx, env, []string{r.GetId()}, env.WaitLimit, "not deleted", func(ctx context.Context, id string) (string, error) {
-			g, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: id})
-			if errors.Is(err, forestall.ErrUnknown) {
-				messages, err = releaseMessages(ctx, c, id, d.GetOperation().GetId())
-				return "", err
-			}
-			if err != nil {
-				return "", err
-			}
-			return remainingResources(g) + absentAgent(ctx, c, g.GetGroup()), nil
-		}); err != nil {
+		if messages, err = AwaitDeletion(ctx, env, c, r.GetId(), d.GetOperation().GetId()); err != nil {
 			return err
 		}
 		inProgress = false
@@ -129,6 +119,22 @@ func deleteGroup(ctx context.Context, env *cli.Env, r *forestallpb.DeleteGroupRe
 			fmt.Fprintln(w, s)
 		}
 	})
+}
+
+// AwaitDeletion waits until a group is gone, and returns what its agents reported about released resources.
+func AwaitDeletion(ctx context.Context, env *cli.Env, c *client.Client, group, operationID string) (messages []string, _ error) {
+	err := operation.AwaitGroups(ctx, env, []string{group}, env.WaitLimit, "not deleted", func(ctx context.Context, id string) (string, error) {
+		g, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: id})
+		if errors.Is(err, forestall.ErrUnknown) {
+			messages, err = releaseMessages(ctx, c, id, operationID)
+			return "", err
+		}
+		if err != nil {
+			return "", err
+		}
+		return remainingResources(g) + absentAgent(ctx, c, g.GetGroup()), nil
+	})
+	return messages, err
 }
 
 // releaseMessages returns the agents' messages about the resources that they released. The group no

@@ -1,0 +1,110 @@
+package process
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"os/exec"
+	"slices"
+
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/internal/standalone"
+	"github.com/forestall/forestall/drivers/owned"
+	"github.com/forestall/forestall/internal/host/procset"
+)
+
+// environmentFile holds the environment of a released instance, including that of process.env_file.
+const environmentFile = "released.env"
+
+// released reports whether dir belongs to an instance that systemd runs now.
+func released(dir string) bool {
+	p := owned.PlaceOf(dir)
+	_, err := os.Stat(p.At(environmentFile))
+	return err == nil && stateFile.CheckUnused(p) != nil
+}
+
+// Release implements drivers.Releaser. systemd supervises an active instance from now on. A standby gets no
+// unit, because only Forestall could keep it from serving. A frozen one is stopped.
+func (d *Driver) Release(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
+	if !Owns(ref.Dir) {
+		return drivers.Result{Message: "the instance is already unmanaged"}, nil
+	}
+	r, err := change(ctx, ref, func(*record) error { return nil })
+	if err != nil {
+		return drivers.Result{}, ref.Wrap("release", err)
+	}
+	p, res := owned.PlaceOf(ref.Dir), drivers.Result{Address: r.Address(ref.Host)}
+	if ref.Role != forestall.RoleWriter && ref.Role != forestall.RoleServing && (ref.Role != "" || !r.Serving) {
+		if !r.SyncedAt.IsZero() || r.Serving && ref.Spec.WriterPolicy == forestall.Single { // frozen, or a replaced writer
+			err = d.stop(ctx, ref, r)
+		}
+		res.Message = fmt.Sprintf("standby at %s, data in %s; it has no unit, and does not start at boot", res.Address, p.Data())
+	} else {
+		res.Message, err = d.handOver(ctx, ref, r)
+	}
+	if err != nil {
+		return res, ref.Wrap("release", err)
+	}
+	d.probeRuns.Delete(ref.Dir)
+	d.servers.Forget(ref)
+	removeGroup(d.group(ref.Resource))
+	return res, ref.Wrap("release", stateFile.Remove(p, p.At(lockFile)))
+}
+
+func (d *Driver) handOver(ctx context.Context, ref drivers.Ref, r record) (string, error) {
+	spec, p := ref.Spec.Process, owned.PlaceOf(ref.Dir)
+	args, env, account, err := invocation(ref, r.Port)
+	if err == nil {
+		args[0], err = exec.LookPath(args[0])
+	}
+	if err == nil {
+		env = slices.DeleteFunc(env, func(pair string) bool { return pair == p.Marker() || pair == "FORESTALL_TASK="+string(ref.Task) })
+		err = standalone.WriteEnvironment(p.At(environmentFile), env)
+	}
+	if err == nil && ref.LetGo != nil {
+		err = ref.LetGo(ctx)
+	}
+	if err != nil {
+		return "", err
+	}
+	service := standalone.Service{
+		Ref: ref, Role: standalone.Active, Address: r.Address(ref.Host), Data: p.Data(),
+		Members: func() ([]procset.Proc, error) { return r.members(ref.Dir, d.group(ref.Resource)) },
+		Command: args, Account: account, EnvironmentFile: p.At(environmentFile), StopTimeout: spec.StopGrace.D(),
+	}
+	if r.alive() {
+		service.Main, _ = procset.Look(r.PID)
+	}
+	if n := spec.Limits.Memory; n > 0 {
+		service.Settings = append(service.Settings, fmt.Sprintf("MemoryMax=%d", int64(n)))
+	}
+	if n := spec.Limits.OpenFiles; n > 0 {
+		service.Settings = append(service.Settings, fmt.Sprintf("LimitNOFILE=%d", n))
+	}
+	note := ""
+	if spec.Serve != nil {
+		if line, err := serveCommand(ref, service.Address); err == nil && standalone.Obstacle(ref.Dir) == "" {
+			service.Settings = append(service.Settings, "ExecStartPost=-"+line, "TimeoutStartSec=infinity")
+		} else {
+			note = fmt.Sprintf("; after each start, you must send it %s %s", cmp.Or(spec.Serve.Method, http.MethodGet), spec.Serve.Path)
+		}
+	}
+	message, err := standalone.HandOver(ctx, service)
+	return message + note, err
+}
+
+// serveCommand returns a command that repeats the process.serve request until it succeeds.
+func serveCommand(ref drivers.Ref, address string) (string, error) {
+	curl, err := exec.LookPath("curl")
+	if ref.Spec.ProxyProtocol() != "" {
+		err = errors.ErrUnsupported
+	}
+	c := ref.Spec.Process.Serve
+	const retry = `until "$@"; do kill -0 "$MAINPID" || exit; sleep 1; done`
+	return standalone.CommandLine("/bin/sh", "-c", retry, "serve", curl, "--fail", "--silent", "--globoff", "--noproxy", "*", "--max-time", "30", "--output", "/dev/null",
+		"--request", cmp.Or(c.Method, http.MethodGet), "http://"+address+c.Path), err
+}
