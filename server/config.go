@@ -68,6 +68,8 @@ type Config struct {
 	// Alertmanagers lists the base URLs of Alertmanager instances. Each gets all alerts,
 	// repeated until they are resolved.
 	Alertmanagers []Webhook `json:"alertmanagers,omitempty"`
+	// Allow restricts the addresses of the receivers that are stored in the cluster.
+	Allow Allow `json:"allow,omitzero"`
 	// FailureDomain is the server's location, from largest to smallest. `forestall doctor`
 	// and the protection status use it to check the placement of the voters. Default: that of an agent on the same
 	// host.
@@ -162,6 +164,7 @@ func (c Config) Check() error {
 	default:
 		fault("log_level", c.LogLevel, "use debug, info, warn or error")
 	}
+	c.Allow.check(fault)
 	checkReceivers("webhooks", c.Webhooks, fault)
 	checkReceivers("alertmanagers", c.Alertmanagers, fault)
 	checkFailureDomain(c.FailureDomain, fault)

@@ -97,6 +97,17 @@ func (s *Store) Approvals() (open []rpc.Approval) {
 	return open
 }
 
+// Alerts returns an alert for each request that awaits its review.
+func (s *Store) Alerts() (alerts []forestall.Alert) {
+	for _, a := range s.Approvals() {
+		if a.Approver == "" {
+			summary := fmt.Sprintf("%s by %s needs a second person's approval; run forestall approval approve %s", a, a.Requester, a.ID)
+			alerts = append(alerts, forestall.Alert{Name: "ChangeAwaitsApproval", Subject: a.ID, Severity: "warning", Summary: summary})
+		}
+	}
+	return alerts
+}
+
 // UseApproval implements rpc.SecurityBackend.
 func (s *Store) UseApproval(ctx context.Context, c rpc.Caller, call rpc.Approval, requestID string) (rpc.Approval, error) {
 	state, err := s.Raft.Read(ctx, consensus.Default)

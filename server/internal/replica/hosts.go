@@ -10,6 +10,7 @@ import (
 	"github.com/forestall/forestall/internal/provider/libvirt"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/capacity"
+	"github.com/forestall/forestall/server/internal/notice"
 	"github.com/forestall/forestall/server/internal/power"
 	"github.com/forestall/forestall/server/internal/watchdogs"
 	"github.com/forestall/forestall/server/operation"
@@ -20,7 +21,7 @@ import (
 // devices with the evidence store.
 func (rep *Replica) newPowerController(devices map[forestall.NodeID][]power.Device) *power.Controller {
 	return power.New(power.Config{
-		Devices: devices, State: rep.Raft.State, Commit: rep.commitAsLeader, Confirm: rep.Raft.Confirm, Log: rep.Log,
+		Devices: devices, State: rep.Raft.State, Commit: rep.commitWithNotices, Confirm: rep.Raft.Confirm, Log: rep.Log,
 		Changed: func(node forestall.NodeID, s power.Status) {
 			rep.Evidence.SetFenceLevels(node, s.Agent, s.Usable, s.Failure)
 			rep.Evidence.SetPower(node, s.OffAt, s.PowerOnAfter)
@@ -37,6 +38,11 @@ func (rep *Replica) newWatchdogs() *watchdogs.Controller {
 		State: rep.Raft.State, Servers: rep.Addresses, Publish: rep.Evidence.SetWatchdog,
 		Commit: rep.commitAsLeader,
 	})
+}
+
+// commitWithNotices commits commands together with the notices of the scalings and power-offs among them.
+func (rep *Replica) commitWithNotices(ctx context.Context, commands ...fsm.Command) error {
+	return rep.commitAsLeader(ctx, notice.Attach(rep.Raft.State(), commands, time.Now().UTC())...)
 }
 
 func (rep *Replica) commitAsLeader(ctx context.Context, commands ...fsm.Command) error {

@@ -126,7 +126,7 @@ func (rep *Replica) leadOnce(ctx context.Context, term uint64, d Duties, kept *t
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { hosts.Run(ctx); return nil })
 	g.Go(func() error {
-		rep.Scaling.Run(ctx, scaling.Config{State: rep.Raft.State, Meter: rep.Evidence, Decision: passes.Decision, Commit: passes.Commit, Log: rep.Log})
+		rep.Scaling.Run(ctx, scaling.Config{State: rep.Raft.State, Meter: rep.Evidence, Decision: passes.Decision, Commit: rep.commitWithNotices, Log: rep.Log})
 		return nil
 	})
 	g.Go(func() error { rep.Mover().Run(ctx); return nil })
