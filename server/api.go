@@ -31,6 +31,7 @@ type api struct {
 	*approvals.Store
 	*auditor.Auditor
 	rpc.FederationBackend
+	rpc.SecretBackend
 
 	members    *membership.Members
 	monitoring *monitoring.Service
@@ -63,7 +64,7 @@ func (s *Server) api() api {
 		Backend: backend.New(s.replica, backend.Config{Members: s.members, Revoked: s.access.IsRevoked, CrossSite: s.federation}),
 		Gate:    s.gate, Enrollment: s.enrollment, Rotation: s.rotation, Authenticator: s.access, Store: s.approvals, Auditor: s.audit,
 		AdmissionBackend:  &hostjoin.Service{Raft: s.node, CA: s.keys.Bundle, Servers: s.replica.Addresses, RemoveServer: s.members.RemoveServer},
-		FederationBackend: s.federation, members: s.members, webURL: s.cfg.webURL(),
+		FederationBackend: s.federation, SecretBackend: s.secrets, members: s.members, webURL: s.cfg.webURL(),
 		monitoring: &monitoring.Service{
 			ID: s.cfg.ID, Raft: s.node, Agents: s.replica.Agents, Evidence: s.replica.Evidence, Gossip: s.gossip, Inbox: &s.replica.Inbox, Identity: s.keys.Identity, Peers: s.peers, Log: s.log,
 			Fleet: s.replica.Fleet, TLSFiles: s.cfg.tlsFiles(), Renewals: expiry.Renewals{Path: filepath.Join(s.cfg.DataDir, expiry.RenewalsFile)},

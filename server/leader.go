@@ -44,6 +44,7 @@ func (s *Server) manageDatacenter(ctx context.Context, term uint64) error {
 	g.Go(func() error { s.gate.InviteAgents(ctx, s.gossip); return nil })
 	g.Go(func() error { s.gate.StoreLabels(ctx); return nil })
 	g.Go(func() error { s.rotation.Drive(ctx); return nil })
+	g.Go(func() error { s.secrets.Maintain(ctx); return nil })
 	g.Go(func() error { return s.members.WatchServers(ctx) })
 	g.Go(func() error { s.monitoring.WatchCertificates(ctx, &s.replica.ServerCertificates); return nil })
 	g.Go(func() error { s.recordLeader(ctx, term); return nil })

@@ -26,6 +26,8 @@ import (
 	"github.com/forestall/forestall/server/internal/membership"
 	"github.com/forestall/forestall/server/internal/peers"
 	"github.com/forestall/forestall/server/internal/replica"
+	"github.com/forestall/forestall/server/internal/sealed"
+	"github.com/forestall/forestall/server/internal/secrets"
 	"github.com/forestall/forestall/server/internal/trust"
 	"github.com/forestall/forestall/server/internal/upgrades"
 	"github.com/forestall/forestall/server/port"
@@ -133,6 +135,9 @@ func (s *Server) assemble() (err error) {
 	s.approvals = &approvals.Store{Raft: s.node, Roles: cfg.OIDC.roles()}
 	s.enrollment = &trust.Enrollment{Keys: s.keys, Raft: s.node, Servers: s.replica.Addresses, Gossip: s.members.GossipAddresses, Log: log}
 	s.replica.Agents.KeyGeneration = func() uint64 { return s.keys.Current().Generation }
+	s.sealed = &sealed.Store{Raft: s.node, Keys: s.keys.Current}
+	s.secrets = &secrets.Service{Raft: s.node, Sealed: s.sealed, Agents: s.replica.Agents, Log: log}
+	s.replica.Agents.SecretsVersion = s.secrets.Version
 	s.replica.Agents.Receipt = s.keys.Receipt
 	s.replica.Agents.ValidEpochs = s.replica.Leases.ValidEpochs
 	s.federation = federation.New(s.replica, federation.Config{

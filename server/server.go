@@ -30,6 +30,8 @@ import (
 	"github.com/forestall/forestall/server/internal/peers"
 	"github.com/forestall/forestall/server/internal/raftlog"
 	"github.com/forestall/forestall/server/internal/replica"
+	"github.com/forestall/forestall/server/internal/sealed"
+	"github.com/forestall/forestall/server/internal/secrets"
 	"github.com/forestall/forestall/server/internal/trust"
 	"github.com/forestall/forestall/server/port"
 )
@@ -51,6 +53,8 @@ type Server struct {
 	keys       *trust.Keys
 	enrollment *trust.Enrollment
 	rotation   *trust.Rotation
+	sealed     *sealed.Store
+	secrets    *secrets.Service
 	members    *membership.Members
 	gate       *admission.Gate
 	access     *access.Authenticator

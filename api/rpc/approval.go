@@ -45,7 +45,8 @@ func needsApproval(c Caller, r rule, req proto.Message) bool {
 	switch req.(type) {
 	case *forestallpb.CancelOperationRequest, *forestallpb.PauseOperationRequest, *forestallpb.RevokeTokenRequest, *forestallpb.CancelEnvironmentMoveRequest, // these only stop something
 		*forestallpb.ApproveOperationRequest, *forestallpb.ReviewApprovalRequest, // these are approvals
-		*forestallpb.TestReceiverRequest,                                // changes no setting
+		*forestallpb.TestReceiverRequest,                                   // changes no setting
+		*forestallpb.RevealSecretRequest, *forestallpb.CreateSecretRequest, // these change no database, and an approval would store the value
 		*forestallpb.StageSnapshotRequest, *forestallpb.AddModelRequest: // uploads, which take effect by a later call
 		return false
 	}

@@ -113,8 +113,12 @@ func (l limitedRole) covers(req proto.Message) bool {
 		return l.group(textOf(r, "id"))
 	case *forestallpb.GetHistoryRequest, *forestallpb.GetLogsRequest, *forestallpb.ListProbeResultsRequest:
 		return l.group(textOf(r, "group"))
+	case *forestallpb.ListSecretsRequest:
+		return r.GetGroup() == "" || l.group(r.GetGroup())
+	case *forestallpb.CreateSecretRequest, *forestallpb.RevealSecretRequest, *forestallpb.RotateSecretRequest, *forestallpb.DeleteSecretRequest:
+		return l.secrets(textOf(r, "group"))
 	case *forestallpb.ApplyGroupRequest:
-		return l.spec(r.GetSpec())
+		return l.spec(r.GetSpec()) && !l.inheritsSecrets(r.GetSpec().GetId())
 	case *forestallpb.PlanRequest:
 		return (r.GetGroup() == "" || l.group(r.GetGroup())) && (r.GetSpec() == nil || l.spec(r.GetSpec()))
 	case *forestallpb.PlanCostRequest:

@@ -251,6 +251,9 @@ func (t *tx) deleteGroup(c DeleteGroup) error {
 	for _, r := range left {
 		t.dropResource(r, "its group was deleted; the resource keeps running")
 	}
+	if g.Deleting && c.Disposition == forestall.Refuse { // the operation has removed the last resource
+		t.noteStopped(g)
+	}
 	unit := t.Units()[c.ID]
 	t.forgetGroup(c.ID)
 	t.refreshUnitMoves(unit)

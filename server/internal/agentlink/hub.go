@@ -35,6 +35,10 @@ type Hub struct {
 	// KeyGeneration returns the generation of the keys that agents should have. It is nil if
 	// they get no keys.
 	KeyGeneration func() uint64
+	// SecretsVersion returns a number that changes with the generated secrets. It is nil for the federation log.
+	SecretsVersion func() uint64
+	// TaskDone is called with each finished task, and must not block. It may be nil.
+	TaskDone func(forestall.NodeID, forestall.TaskResult)
 	// Receipt returns the proof for a node that a state was committed. It is nil for the federation log.
 	Receipt func(forestall.NodeID, fsm.State) []byte
 	// ValidEpochs is nil if agents must check each epoch with Renew.

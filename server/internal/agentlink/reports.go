@@ -57,6 +57,9 @@ func (hub *Hub) receive(sess *session, s func() fsm.State, stream forestallpb.Ag
 			if res.Done {
 				hub.evidence.MarkUrgent(group)
 				hub.wake()
+				if hub.TaskDone != nil {
+					hub.TaskDone(sess.node, res)
+				}
 			}
 		default:
 			return status.Error(codes.InvalidArgument, "hello must be sent only once, as the first message")
@@ -77,7 +80,7 @@ func (rd *reportReader) read(ctx context.Context, r *forestallpb.Report) error {
 		rd.ingesting <- struct{}{}
 	}
 	u, err := rd.decode(r, applied, now)
-	ack := &forestallpb.ReportAck{Seq: r.GetSeq(), Term: sess.term, Incremental: true, KeysVersion: rd.noteKeys(sess, r)}
+	ack := &forestallpb.ReportAck{Seq: r.GetSeq(), Term: sess.term, Incremental: true, KeysVersion: rd.noteKeys(sess, r), SecretsVersion: rd.secretsVersion()}
 	if err == nil {
 		rd.noteHost(r, now)
 		ack.HandOvers = rd.handOvers(rd.state(), sess.node, r, now) // record the shutdown first, so that no reconcile pass sees a stopped resource without its cause
