@@ -31,6 +31,7 @@ type api struct {
 	*approvals.Store
 	*auditor.Auditor
 	rpc.FederationBackend
+	rpc.NotificationBackend
 	rpc.SecretBackend
 
 	members    *membership.Members
@@ -52,6 +53,7 @@ var _ interface {
 	rpc.LeaseBackend
 	rpc.MonitoringBackend
 	rpc.MoveBackend
+	rpc.NotificationBackend
 	rpc.ProtectionReporter
 	rpc.ScoringBackend
 	rpc.SecurityBackend
@@ -64,7 +66,7 @@ func (s *Server) api() api {
 		Backend: backend.New(s.replica, backend.Config{Members: s.members, Revoked: s.access.IsRevoked, CrossSite: s.federation}),
 		Gate:    s.gate, Enrollment: s.enrollment, Rotation: s.rotation, Authenticator: s.access, Store: s.approvals, Auditor: s.audit,
 		AdmissionBackend:  &hostjoin.Service{Raft: s.node, CA: s.keys.Bundle, Servers: s.replica.Addresses, RemoveServer: s.members.RemoveServer},
-		FederationBackend: s.federation, SecretBackend: s.secrets, members: s.members, webURL: s.cfg.webURL(),
+		FederationBackend: s.federation, NotificationBackend: s.notifier, SecretBackend: s.secrets, members: s.members, webURL: s.cfg.webURL(),
 		monitoring: &monitoring.Service{
 			ID: s.cfg.ID, Raft: s.node, Agents: s.replica.Agents, Evidence: s.replica.Evidence, Gossip: s.gossip, Inbox: &s.replica.Inbox, Identity: s.keys.Identity, Peers: s.peers, Log: s.log,
 			Fleet: s.replica.Fleet, TLSFiles: s.cfg.tlsFiles(), Renewals: expiry.Renewals{Path: filepath.Join(s.cfg.DataDir, expiry.RenewalsFile)},

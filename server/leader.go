@@ -14,6 +14,7 @@ import (
 	"github.com/forestall/forestall/internal/net/tlsx"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/alerting"
+	"github.com/forestall/forestall/server/internal/notify"
 	"github.com/forestall/forestall/server/internal/replica"
 )
 
@@ -30,7 +31,7 @@ func (s *Server) lead(ctx context.Context, term uint64) error {
 			}
 		},
 		Health: func(h *alerting.ServerHealth) {
-			h.Clocks, h.Alerts = s.members.CertainClockOffsets(), slices.Concat(s.federation.Alerts(), h.Alerts)
+			h.Clocks, h.Alerts = s.members.CertainClockOffsets(), slices.Concat(s.federation.Alerts(), s.approvals.Alerts(), notify.Alerts(s.node.State(), time.Now()), h.Alerts)
 		},
 		Run: s.manageDatacenter,
 	})
@@ -47,6 +48,7 @@ func (s *Server) manageDatacenter(ctx context.Context, term uint64) error {
 	g.Go(func() error { s.secrets.Maintain(ctx); return nil })
 	g.Go(func() error { return s.members.WatchServers(ctx) })
 	g.Go(func() error { s.monitoring.WatchCertificates(ctx, &s.replica.ServerCertificates); return nil })
+	g.Go(func() error { s.notifier.Run(ctx); return nil })
 	g.Go(func() error { s.recordLeader(ctx, term); return nil })
 	return g.Wait()
 }

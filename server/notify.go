@@ -7,7 +7,6 @@ import (
 	"github.com/forestall/forestall/internal/net/netallow"
 	"github.com/forestall/forestall/server/internal/notify"
 	"github.com/forestall/forestall/server/internal/receiver"
-	"github.com/forestall/forestall/server/internal/sealed"
 )
 
 // Allow restricts what users can make a server do through the API.
@@ -33,7 +32,7 @@ func (s *Server) newNotifier() *notify.Service {
 		sender.Transport = s.parts.Webhooks.Transport
 	}
 	return &notify.Service{
-		ID: s.cfg.ID, Raft: s.node, Sealed: &sealed.Store{Raft: s.node, Keys: s.keys.Current}, Send: sender.Send, CrossSite: s.federation.State, Log: s.log,
+		ID: s.cfg.ID, Raft: s.node, Sealed: s.sealed, Send: sender.Send, CrossSite: s.federation.State, Log: s.log,
 		FileReceivers: len(s.cfg.Webhooks) + len(s.cfg.Alertmanagers),
 		PoweredOff: func(node forestall.NodeID) bool {
 			off, _ := s.replica.Evidence.Power(node)

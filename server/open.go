@@ -147,6 +147,8 @@ func (s *Server) assemble() (err error) {
 		Dial: s.parts.Dial, Raft: s.parts.FederationRaft,
 	})
 	s.replica.Leases.AssumedRenewed = s.federation.NoteRenewal
+	s.notifier = s.newNotifier()
+	s.replica.Agents.TaskDone = s.notifier.NoteTask
 	s.gate = &admission.Gate{
 		ID: cfg.ID, Raft: s.node, Agents: s.replica.Agents, Owners: &s.replica.Owners, Peers: s.peers, ReadReceipt: s.keys.ReadReceipt,
 		Leading: s.replica.Leases.Leading, Tap: s.federation.Relay().Tap, Log: log,

@@ -27,6 +27,7 @@ import (
 	"github.com/forestall/forestall/server/internal/federation"
 	"github.com/forestall/forestall/server/internal/membership"
 	"github.com/forestall/forestall/server/internal/monitoring"
+	"github.com/forestall/forestall/server/internal/notify"
 	"github.com/forestall/forestall/server/internal/peers"
 	"github.com/forestall/forestall/server/internal/raftlog"
 	"github.com/forestall/forestall/server/internal/replica"
@@ -61,6 +62,7 @@ type Server struct {
 	approvals  *approvals.Store
 	audit      *auditor.Auditor
 	federation *federation.Participant
+	notifier   *notify.Service
 
 	monitoring *monitoring.Service // set before the log runs
 }
