@@ -1,11 +1,13 @@
 package protection
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/server/internal/facts"
 	"github.com/forestall/forestall/server/scheduler/internal/placement"
 	"github.com/forestall/forestall/server/scheduler/internal/policy"
 	"github.com/forestall/forestall/server/scheduler/internal/situation"
@@ -16,13 +18,76 @@ import (
 func missingStandby(k *situation.Group, reason string) forestall.Protection {
 	id := string(k.In.Spec.ID)
 	remedy := "wait for the listed members to become ready; forestall explain " + id + " shows the progress"
+	failure, lost := k.Attempt(forestall.PreProvision).Why, lostHosts(k)
+	expected := failure == "" && k.Policy.Autonomy != forestall.Observe
 	switch {
-	case len(k.In.Spec.Members()) == k.In.Spec.Instances:
-		remedy = "list a member with standby: true in the spec's " + k.In.Spec.Driver + " section"
+	case lost != "":
+		reason, remedy, expected = reason+", and "+notConnected(lost), bringBack(lost)+", or list a member on another host", false
+	case len(k.In.Spec.Members()) == 1 || len(k.In.Spec.Members()) == k.In.Spec.Instances && len(k.Active) == k.In.Spec.Instances:
+		remedy, expected = "list a member with standby: true in the spec's "+k.In.Spec.Driver+" section", false
+	case len(k.Quarantined) > 0 && k.Can.HoldsData:
+		remedy, expected = fmt.Sprintf("once %s can be a standby again, run forestall group standby add %s", k.Quarantined[0].ID, id), false
 	case len(k.Quarantined) > 0:
-		remedy = fmt.Sprintf("once %s can be a standby again, run forestall group standby add %s", k.Quarantined[0].ID, id)
+		m := k.Quarantined[0]
+		remedy = fmt.Sprintf("wait; %s rejoins automatically after policy.hold_down (%s)", m.ID, k.Policy.HoldDown.Short())
+		if k.Can.Unmanaged && m.Health != forestall.Healthy {
+			remedy, expected = fmt.Sprintf("repair %s; it then rejoins automatically", m.ID), false
+		}
 	}
-	return unprotected("destination-ready", reason+situation.Because(k.Attempt(forestall.PreProvision).Why), remedy)
+	p := unprotected("destination-ready", reason+situation.Because(failure), remedy)
+	p.Pending = expected
+	return p
+}
+
+// lostHosts names the nodes of the group's inactive members whose agents are not connected, or returns "".
+func lostHosts(k *situation.Group) string {
+	var nodes []forestall.NodeID
+	for _, m := range slices.Concat(k.Unready, k.FailedStandbys, k.Quarantined) {
+		if !k.Node(m).Connected && !k.Can.Unmanaged && !slices.Contains(nodes, m.Node) {
+			nodes = append(nodes, m.Node)
+		}
+	}
+	if len(nodes) == 0 {
+		return ""
+	}
+	return facts.Names(nodes)
+}
+
+// disconnectedNodes names the nodes in the group's environments whose agents are not connected, or returns "".
+func disconnectedNodes(k *situation.Group) string {
+	var nodes []forestall.NodeID
+	for _, e := range k.In.Places {
+		for _, n := range e.Nodes {
+			if !n.Connected {
+				nodes = append(nodes, n.ID)
+			}
+		}
+	}
+	if len(nodes) == 0 {
+		return ""
+	}
+	return facts.Names(nodes)
+}
+
+func notConnected(nodes string) string { return "no agent is connected on " + nodes }
+
+func bringBack(nodes string) string { return "start " + nodes + " and forestall-agent there" }
+
+// pending marks p as a status that changes without an operator.
+func pending(p forestall.Protection) forestall.Protection {
+	p.Pending = true
+	return p
+}
+
+// settleWithin is how long the probes, the synchronous standby set and the leases may need to include a new member.
+const settleWithin = 30 * time.Second
+
+// whileSettling marks p as pending if a member has only just reached its phase.
+func whileSettling(k *situation.Group, p forestall.Protection) forestall.Protection {
+	if slices.ContainsFunc(k.In.Members, func(m situation.Member) bool { return k.In.Now.Sub(m.PhaseSince) < settleWithin }) {
+		p.Pending, p.Remedy = true, "wait a few seconds; if this persists, "+p.Remedy
+	}
+	return p
 }
 
 // incomplete returns the protection status of a group that lacks its active instance or its
@@ -32,18 +97,21 @@ func incomplete(k *situation.Group, reason string) forestall.Protection {
 	if k.Can.FixedMembers {
 		return missingStandby(k, reason)
 	}
-	const guard = "destination-ready"
+	const guard, orAnotherHost = "destination-ready", ", or add a standby rule for an environment with another host"
 	id := string(k.In.Spec.ID)
 	if k.Source == nil && k.In.Spec.Instances > 1 {
-		return unprotected("", reason, "wait for the instances to start")
+		return pending(unprotected("", reason, "wait for the instances to start"))
 	}
 	if p, ok := onOneHost(k); ok {
 		return p
 	}
 	if unready := slices.Concat(k.Unready, k.FailedStandbys); len(unready) > 0 {
 		m := unready[0]
+		if !k.Node(m).Connected {
+			return unprotected(guard, fmt.Sprintf("%s; %s is %s, and %s", reason, m.ID, m.State(), notConnected(string(m.Node))), bringBack(string(m.Node))+orAnotherHost)
+		}
 		if m.Health != forestall.HealthFailed && m.Seen != nil && m.Seen.Replaying {
-			return unprotected(guard, fmt.Sprintf("%s; %s is replaying its backlog", reason, m.ID), "wait; forestall group describe "+id+" shows its lag")
+			return pending(unprotected(guard, fmt.Sprintf("%s; %s is replaying its backlog", reason, m.ID), "wait; forestall group describe "+id+" shows its lag"))
 		}
 		return unprotected(guard, fmt.Sprintf("%s; %s is %s%s", reason, m.ID, m.State(), situation.Because(m.Reason)), "repair the standby; see forestall resource describe "+string(m.ID))
 	}
@@ -59,24 +127,34 @@ func incomplete(k *situation.Group, reason string) forestall.Protection {
 			"set policy.autonomy: auto, or run forestall group standby add "+id)
 	}
 	complete, node := provisioned(k)
+	d := policy.Choose(k)
+	blocked := d.Proposal.Place != nil && d.Vetoed() != nil
+	underway := len(k.Provisioning) > 0 || !blocked && k.Attempt(forestall.PreProvision).Why == ""
 	switch {
 	case node == "" || k.Floor() == 0:
 	case len(complete.Members) < 2 && slices.ContainsFunc(k.In.Places, func(e situation.EnvironmentInfo) bool { return e.Provider != nil }):
-		if d := policy.Choose(k); d.Vetoed() != nil {
+		if d.Vetoed() != nil {
 			return unprotected(d.Vetoed().Name, reason+": "+d.Vetoed().Value, d.Vetoed().Lifts)
 		}
 		return unprotected(guard, reason, "wait for the provider to create a host; see forestall host list")
 	case len(complete.Members) < 2:
+		if lost := cmp.Or(lostHosts(k), disconnectedNodes(k)); lost != "" {
+			return unprotected(guard, reason+", and "+notConnected(lost), bringBack(lost)+orAnotherHost)
+		}
 		return unprotected(guard, reason+", and no other host is connected in the group's environments", "start an agent in a standby environment")
 	default:
 		if then := afterLoss(complete, loss{node: node}); then.State != forestall.Protected {
-			return unprotected(then.Guard, reason+"; even with a standby, "+then.Reason, then.Remedy)
+			p := unprotected(then.Guard, reason+"; even with a standby, "+then.Reason, then.Remedy)
+			p.Pending = underway && then.State == forestall.ProtectedManually
+			return p
 		}
 	}
-	if d := policy.Choose(k); d.Proposal.Place != nil && d.Vetoed() != nil {
+	if blocked {
 		remedy = d.Vetoed().Lifts
 	}
-	return unprotected(guard, reason, remedy)
+	p := unprotected(guard, reason, remedy)
+	p.Pending = underway
+	return p
 }
 
 // onOneHost returns the status of a group that needs no standby, because another host could run one of its instances.

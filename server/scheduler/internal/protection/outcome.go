@@ -78,6 +78,10 @@ func afterLoss(in situation.Snapshot, l loss) outcome {
 			o.Protection = takeoverStatus(k, v, o, needsApprovalAfter(in, l))
 		}
 	}
+	unprobed := missed.State != "" && o.Protection == missed && missed.Guard == "observers"
+	if unprobed || o.Guard == guards.NameWrites && k.Can.Sync.Standbys > 0 || o.Guard == "destination-ready" && !o.replaced {
+		o.Protection = whileSettling(situation.New(in), o.Protection)
+	}
 	return o
 }
 
@@ -127,7 +131,7 @@ func takeoverStatus(k *situation.Group, v policy.Verdict, o outcome, approve for
 		manual.Guard, manual.Remedy = "", "keep a standby in another environment, or configure power fencing"
 		manual.Reason = fmt.Sprintf("a replacement needs an operator's confirmation that %s is powered off", k.Source.Node)
 	case unfenced:
-		return unprotected(guards.NameLeaseProof, "the primary has not confirmed a standby that would survive, so its lease could not be revoked", "wait for the next lease renewals")
+		return pending(unprotected(guards.NameLeaseProof, "the primary has not confirmed a standby that would survive, so its lease could not be revoked", "wait for the next lease renewals"))
 	case approve != "":
 		return awaitsApproval(o.successor(), approve, o.lost)
 	default:

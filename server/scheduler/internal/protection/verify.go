@@ -68,7 +68,7 @@ func (s Survey) verifyDestination(in *situation.Snapshot, o outcome) forestall.P
 	case source.Blocker != "":
 		p, c.At = finding(situation.GuardNodeCheck, fmt.Sprintf("%s could not leave %s", source.Resource, source.Node), source.Blocker), source.At
 	case !checked && s.c.View.Prerequisites != nil && s.c.View.Nodes[node].Connected: // see Observation.Unattended
-		p = unprotected(situation.GuardNodeCheck, fmt.Sprintf("%s has not completed a takeover check yet", node), "wait a few seconds")
+		p = pending(unprotected(situation.GuardNodeCheck, fmt.Sprintf("%s has not completed a takeover check yet", node), "wait a few seconds"))
 	default:
 		warnings := []string{migrationWarning(in), onNode(source.Node, source.Warning), onNode(node, c.Warning)}
 		if c.MoveBlocker != "" && !o.placed {
