@@ -9,6 +9,7 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/internal/net/netallow"
+	"github.com/forestall/forestall/internal/spec/discovered"
 )
 
 const (
@@ -39,8 +40,11 @@ func (a *Agent) findWorkloads(t forestall.Task) (text []byte, err error) {
 	defer cancel()
 	var found any
 	var base forestall.GroupSpec
+	var query discovered.Query
 	if len(t.Spec) == 0 {
 		found, err = a.searchHost(ctx)
+	} else if json.Unmarshal(t.Spec, &query) == nil && query.Driver == discovered.InventoryDriver {
+		found, err = a.describeHost(ctx, query)
 	} else if err = json.Unmarshal(t.Spec, &base); err == nil {
 		found, err = a.searchDriver(ctx, base)
 	}

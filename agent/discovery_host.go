@@ -16,8 +16,24 @@ type unitChecker interface {
 	CheckUnit(ctx context.Context, name string) error
 }
 
-// searchHost finds the workloads of every type, and marks those that the allow lists exclude.
+// searchHost finds the workloads of every type.
 func (a *Agent) searchHost(ctx context.Context) (discovered.Report, error) {
+	r, err := a.searchListeners(ctx)
+	if err != nil {
+		return r, err
+	}
+	domains, err := a.searchDriver(ctx, discovered.DomainQuery())
+	if err != nil && !errors.Is(err, fs.ErrNotExist) { // most hosts have no libvirt socket
+		r.Warnings = append(r.Warnings, "libvirt domains were not searched: "+err.Error())
+	}
+	for _, w := range domains {
+		r.Findings = append(r.Findings, discovered.FromDomain(w))
+	}
+	return r, nil
+}
+
+// searchListeners finds the databases and units, and marks those that the allow lists exclude.
+func (a *Agent) searchListeners(ctx context.Context) (discovered.Report, error) {
 	units, onHost := a.parts.Drivers[discovered.Unit].(unitChecker)
 	if !onHost { // a simulated agent must not report the machine's processes
 		return discovered.Report{}, errors.New("this agent has no systemd driver")
@@ -35,7 +51,7 @@ func (a *Agent) searchHost(ctx context.Context) (discovered.Report, error) {
 	}
 	for i := range r.Findings {
 		f := &r.Findings[i]
-		f.Node = forestall.Node{ID: a.cfg.Node, Address: a.cfg.Address}
+		f.Node = a.self()
 		if err := a.permit(discovered.Spec("discovered", *f)); err != nil {
 			f.Skipped = err.Error()
 		} else if f.Type == discovered.Unit {
@@ -44,12 +60,7 @@ func (a *Agent) searchHost(ctx context.Context) (discovered.Report, error) {
 			}
 		}
 	}
-	domains, err := a.searchDriver(ctx, discovered.DomainQuery())
-	if err != nil && !errors.Is(err, fs.ErrNotExist) { // most hosts have no libvirt socket
-		r.Warnings = append(r.Warnings, "libvirt domains were not searched: "+err.Error())
-	}
-	for _, w := range domains {
-		r.Findings = append(r.Findings, discovered.FromDomain(w))
-	}
 	return r, nil
 }
+
+func (a *Agent) self() forestall.Node { return forestall.Node{ID: a.cfg.Node, Address: a.cfg.Address} }

@@ -177,7 +177,10 @@ func (r replayed) RecvMsg(m any) error {
 func (p *controlPlane) resolvedSpec(ctx context.Context, m *forestallpb.GroupSpec) (forestall.GroupSpec, error) {
 	spec, err := groupSpec(m)
 	if b, ok := p.backend.(FederationBackend); ok && err == nil {
-		return b.ResolveSpec(ctx, spec)
+		spec, err = b.ResolveSpec(ctx, spec)
 	}
-	return spec, err
+	if err != nil {
+		return spec, err
+	}
+	return p.withSoftware(ctx, spec), nil
 }

@@ -32,6 +32,9 @@ const (
 	mysqlAdminPort       = 33062
 )
 
+// BelongsToHost reports whether a unit is part of the host's infrastructure, such as SSH.
+func BelongsToHost(unit string) bool { return plumbing.MatchString(unit) }
+
 // Find returns the host's databases and listening units. self holds the IPs of the node's address.
 func Find(self []netip.Addr) (r discovered.Report, err error) {
 	all, hidden, err := scan()
@@ -50,6 +53,8 @@ func Find(self []netip.Addr) (r discovered.Report, err error) {
 			if plumbing.MatchString(f.Name) {
 				f.Name = p.program
 			}
+			server := procset.Proc{PID: p.pid}
+			f.Program, f.DataDir = server.Program(), server.Directory()
 			if f.Replica, err = p.replica(f); err != nil {
 				return r, err
 			}

@@ -46,6 +46,9 @@ type Finding struct {
 	Port    int        `json:"port,omitempty"`
 	Ports   []int      `json:"ports,omitempty"` // all on which it listens
 	Replica bool       `json:"replica,omitempty"`
+	// Program and DataDir are a database server's executable and working directory.
+	Program string `json:"program,omitempty"`
+	DataDir string `json:"data_dir,omitempty"`
 	// Unusable is why the systemd driver would reject the unit.
 	Unusable string `json:"unusable,omitempty"`
 	Skipped  string `json:"skipped,omitempty"` // why it cannot be observed, with the remedy

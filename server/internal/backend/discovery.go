@@ -125,11 +125,16 @@ func alreadyManaged(s fsm.State, node forestall.NodeID, w forestall.Workload) (w
 
 var notInGroupID = regexp.MustCompile(`[^a-z0-9.]+`)
 
-// unusedGroupID derives a group ID from a workload's name. Resource IDs use only the first 52
+// groupStem derives a group ID from a workload's name. Resource IDs use only the first 52
 // characters of a group's, so it stays shorter than that.
-func unusedGroupID(s fsm.State, name string, assigned map[forestall.GroupID]bool) forestall.GroupID {
+func groupStem(name string) string {
 	stem := notInGroupID.ReplaceAllString(strings.ToLower(name), "-")
-	stem = cmp.Or(strings.Trim(stem[:min(len(stem), 46)], "-."), "vm")
+	return cmp.Or(strings.Trim(stem[:min(len(stem), 46)], "-."), "vm")
+}
+
+// unusedGroupID is like groupStem, and adds a number if the ID is taken.
+func unusedGroupID(s fsm.State, name string, assigned map[forestall.GroupID]bool) forestall.GroupID {
+	stem := groupStem(name)
 	for id, n := forestall.GroupID(stem), 2; ; n++ {
 		if _, exists := s.Group(id); !exists && !assigned[id] && !s.Shares(id) {
 			return id

@@ -13,6 +13,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/api/rpc"
 	"github.com/forestall/forestall/internal/spec/conf"
+	"github.com/forestall/forestall/internal/spec/discovered"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/federation/sites"
 )
@@ -91,6 +92,8 @@ func (p *Participant) ApplyGroup(ctx context.Context, w rpc.Write, spec forestal
 		if spec, err = crossSiteSpec(log, p.cfg.Name, spec); err != nil {
 			return err
 		}
+		stored, _ := log.Group(spec.ID)
+		spec = discovered.KeepSoftware(stored.Spec, spec)
 		put := fsm.PutGroup{Spec: spec, IfIndex: w.Etag}
 		exports, log, err := p.planExports(log, spec)
 		if out.Unchanged = err == nil && current && len(exports) == 0 && log.LeavesGroup(put); err == nil && !out.Unchanged {

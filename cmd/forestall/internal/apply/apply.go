@@ -35,12 +35,12 @@ func GroupCommand(env *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use: "apply -f FILE", Short: "Create or update groups and environments from a file",
 		Long: "Validates every YAML document in FILE (- for standard input), then applies environments before groups.\nFor each group it prints the changed fields and how they take effect, the non-default settings, the planner's\nnext step and the protection status. Agents reload what they can; a rollout or forestall group restart applies the rest.\nA document that changes nothing is reported as unchanged, and is not stored again.\n\n" +
-			"With --wait, the command waits until each group is Active, its route is served and its agents have loaded the\nchanges. It also waits for an automatic rollout, and then lists what is pending a restart. It exits with 1 if the\nconfiguration is rejected or rolled back, and with 5 after --timeout (default 2m, or longer if the\ninstances need it: start_timeout plus 30s for each).",
+			"With --wait, the command waits until each group is Active, its route is served and its agents have loaded the\nchanges. It also waits for an automatic rollout, and for the standbys and checks that protect the group. It then\nprints what is pending a restart, and how clients connect. It exits with 1 if the configuration is rejected or rolled\nback, with 4 if the nodes cannot run the spec, and with 5 if a group is not served after --timeout (default 2m, or\nlonger if the instances need it: start_timeout plus 30s for each). Missing protection does not change the exit code.",
 		Example: "  forestall group apply -f shop.yaml --dry-run\n  forestall group apply -f shop.yaml --wait --timeout 5m",
 	}
 	c.Flags().StringVarP(&file, "filename", "f", "", "YAML file to apply; - for standard input")
 	c.Flags().BoolVar(&dry, "dry-run", false, "validate the request without changing anything")
-	c.Flags().BoolVar(&wait, "wait", false, "wait until the groups are Active, served and reloaded")
+	c.Flags().BoolVar(&wait, "wait", false, "wait until the groups are Active, served, reloaded and protected")
 	specfile.StrictFlag(c, &strict)
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		limit := time.Duration(0)
@@ -105,7 +105,7 @@ func File(ctx context.Context, env *cli.Env, file string, o Options) error {
 	if env.WaitLimit == 0 {
 		o.Wait = max(o.Wait, timeToStart(docs))
 	}
-	return waitUntilServed(ctx, env, c, changed, o.Wait)
+	return waitUntilServed(ctx, env, c, changed, true, o.Wait)
 }
 
 // timeToStart returns the time that the slowest group may need to start or replace its instances,

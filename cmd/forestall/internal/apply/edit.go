@@ -24,3 +24,8 @@ func editSpec(ctx context.Context, c *client.Client, id string, edit func(*fores
 	}
 	return c.ApplyGroup(ctx, &forestallpb.ApplyGroupRequest{Spec: parsed.GetSpec(), Etag: document.GetEtag(), RequestId: rand.Text()})
 }
+
+// Again applies a group's stored spec. That changes nothing, unless it ends the delay before a failed step is retried.
+func Again(ctx context.Context, c *client.Client, id string) (*forestallpb.ApplyGroupResponse, error) {
+	return editSpec(ctx, c, id, func(*forestallpb.GroupSpec) error { return nil })
+}

@@ -44,7 +44,7 @@ func powerCommand(env *cli.Env, verb, short, state string) *cobra.Command {
 				if err := setState(ctx, env, c, args[0], state); err != nil {
 					return err
 				}
-				return waitUntilServed(cmd.Context(), env, c, map[string]bool{args[0]: false}, cmp.Or(env.WaitLimit, powerWait))
+				return waitUntilServed(cmd.Context(), env, c, map[string]bool{args[0]: false}, false, cmp.Or(env.WaitLimit, powerWait))
 			})
 		},
 	}

@@ -3,8 +3,10 @@ package apply
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -21,54 +23,129 @@ import (
 )
 
 // waitUntilServed waits until the groups are served and the changed ones are reloaded, then
-// prints their protection status and pending changes.
-func waitUntilServed(ctx context.Context, env *cli.Env, c *client.Client, changed map[string]bool, limit time.Duration) error {
-	groups := slices.Sorted(maps.Keys(changed))
-	return operation.AwaitGroups(ctx, env, groups, limit, "not ready", func(ctx context.Context, id string) (string, error) {
-		r, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: id})
+// prints their protection status and pending changes. With protected, it also waits for pending
+// protection, but does not fail if that takes longer than limit.
+func waitUntilServed(ctx context.Context, env *cli.Env, c *client.Client, changed map[string]bool, protected bool, limit time.Duration) error {
+	open := maps.Clone(changed)
+	served := map[string]*forestallpb.Group{} // those that wait only for their protection
+	err := operation.AwaitGroups(ctx, env, slices.Sorted(maps.Keys(changed)), limit, "not ready", func(ctx context.Context, id string) (string, error) {
+		r, missing, err := Unserved(ctx, c, id, changed[id])
 		if err != nil {
 			return "", err
 		}
-		nodes := r.GetGroup().GetSpec().GetListen().GetNodes()
-		if len(nodes) == 0 { // default: all connected nodes
-			all, err := c.ListNodes(ctx, &forestallpb.ListNodesRequest{})
-			if err != nil {
-				return "", err
-			}
-			for _, n := range all.GetNodes() {
-				if n.GetConnected() {
-					nodes = append(nodes, n.GetId())
-				}
-			}
-		}
-		missing := unmetConditions(r, nodes)
-		if query.SpecStops(r.GetGroup()) {
-			if missing = stillRunning(r); missing == "" || !blockedByAutonomy(r.GetDecision()) {
-				fmt.Fprint(env.Out, format.If(missing == "" && env.Output == "table", "group "+id+" is stopped\n"))
-				return missing, nil
-			}
-		}
-		watches := listedMembers(r.GetGroup()) > 0 && !blockedByAutonomy(r.GetDecision())
-		if missing != "" && !watches && r.GetGroup().GetSpec().GetPolicy().GetAutonomy() == string(forestall.Observe) {
-			return "", cli.WithHint(fmt.Errorf("group %s has autonomy observe, so nothing is started or stopped: %s: %w", id, missing, forestall.ErrRefused), "raise policy.autonomy, or omit --wait")
-		}
-		if why := adoptionError(r); missing != "" && why != "" {
-			return "", cli.WithHint(cli.Refusal("group "+id+": adoption failed and the server was left unchanged: "+why), "fix the reported problem; adoption is retried automatically")
-		}
-		if why := firstCopyError(r); missing != "" && why != "" {
-			return "", cli.WithHint(cli.Refusal("group "+id+": its data could not be copied: "+why), "fix the reported problem; the copy is retried automatically")
-		}
 		g := r.GetGroup()
-		if why := render.RejectedConfig(g); why != "" {
-			return "", cli.WithHint(fmt.Errorf("group %s: %s", id, why), "correct the spec and apply it again; the previous configuration stays in effect")
+		if delete(served, id); missing != "" {
+			return missing, nil
 		}
-		if missing = cmp.Or(unfinishedRollout(r), missing, format.If(changed[id], render.UnloadedSpec(g))); missing == "" && env.Output == "table" {
-			fmt.Fprintf(env.Out, "group %s is ready\n", id)
-			render.Protection(env.Out, g.GetProtection())
-			render.PendingChanges(env.Out, g.GetResources()...)
+		if protected && g.GetProtection().GetPending() {
+			served[id] = g
+			return ProtectionProgress(r), nil
 		}
-		return missing, nil
+		delete(open, id)
+		drawReady(ctx, env, c, g, protected)
+		return "", nil
 	})
+	if _, timedOut := errors.AsType[cli.RunningError](err); !timedOut || ctx.Err() != nil || len(served) < len(open) {
+		return err
+	}
+	for _, id := range slices.Sorted(maps.Keys(served)) {
+		drawReady(ctx, env, c, served[id], protected)
+		fmt.Fprintf(env.Err, "group %s is not protected yet; to keep watching: forestall group describe %[1]s --watch\n", id)
+	}
+	return nil
+}
+
+func drawReady(ctx context.Context, env *cli.Env, c *client.Client, g *forestallpb.Group, connection bool) {
+	switch {
+	case env.Output != "table":
+	case query.SpecStops(g):
+		fmt.Fprintf(env.Out, "group %s is stopped\n", g.GetSpec().GetId())
+	default:
+		fmt.Fprintf(env.Out, "group %s is ready\n", g.GetSpec().GetId())
+		render.Protection(env.Out, g.GetProtection())
+		render.PendingChanges(env.Out, g.GetResources()...)
+		if connection {
+			ConnectionOf(ctx, c, g).Draw(env.Out)
+		}
+	}
+}
+
+// ProtectionProgress describes what the protection of a served group waits for.
+func ProtectionProgress(r *forestallpb.GetGroupResponse) string {
+	text := "serving, and waiting for protection: " + r.GetGroup().GetProtection().GetReason()
+	if r.GetGroup().GetOperation() != "" {
+		text += "; " + currentActivity(r)
+	}
+	return text
+}
+
+// Unserved reads a group, and describes what it lacks to be served as its spec declares, or returns "". With
+// changed, its agents must also have loaded the spec. It returns an error if waiting cannot help.
+func Unserved(ctx context.Context, c *client.Client, id string, changed bool) (_ *forestallpb.GetGroupResponse, missing string, _ error) {
+	r, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: id})
+	if err != nil {
+		return nil, "", err
+	}
+	g := r.GetGroup()
+	all, err := c.ListNodes(ctx, &forestallpb.ListNodesRequest{})
+	if err != nil && len(g.GetSpec().GetListen().GetNodes()) == 0 {
+		return nil, "", err
+	}
+	routers := g.GetSpec().GetListen().GetNodes()
+	if len(routers) == 0 { // default: all connected nodes
+		for _, n := range all.GetNodes() {
+			if n.GetConnected() {
+				routers = append(routers, n.GetId())
+			}
+		}
+	}
+	missing = unmetConditions(r, routers)
+	if query.SpecStops(g) {
+		if missing = stillRunning(r); missing == "" || !blockedByAutonomy(r.GetDecision()) {
+			return r, missing, nil
+		}
+	}
+	watches := listedMembers(g) > 0 && !blockedByAutonomy(r.GetDecision())
+	if missing != "" && !watches && g.GetSpec().GetPolicy().GetAutonomy() == string(forestall.Observe) {
+		return r, "", cli.WithHint(fmt.Errorf("group %s has autonomy observe, so nothing is started or stopped: %s: %w", id, missing, forestall.ErrRefused), "raise policy.autonomy, or omit --wait")
+	}
+	if why := adoptionError(r); missing != "" && why != "" {
+		return r, "", cli.WithHint(cli.Refusal("group "+id+": adoption failed and the server was left unchanged: "+why), "fix the reported problem; adoption is retried automatically")
+	}
+	if why := firstCopyError(r); missing != "" && why != "" {
+		return r, "", cli.WithHint(cli.Refusal("group "+id+": its data could not be copied: "+why), "fix the reported problem; the copy is retried automatically")
+	}
+	if why := unusableSpec(r, all.GetNodes()); missing != "" && why != "" {
+		return r, "", cli.WithHint(cli.Refusal("group "+id+" cannot start: "+why), "correct the node or the spec, and apply the spec again")
+	}
+	if why := render.RejectedConfig(g); why != "" {
+		return r, "", cli.WithHint(fmt.Errorf("group %s: %s", id, why), "correct the spec and apply it again; the previous configuration stays in effect")
+	}
+	return r, cmp.Or(unfinishedRollout(r), missing, format.If(changed, render.UnloadedSpec(g))), nil
+}
+
+// unusableSpec returns the error with which the nodes reject a field of the driver's section, or "". A retry cannot
+// fix that, unless the environment has another node that has not been tried yet.
+func unusableSpec(r *forestallpb.GetGroupResponse, nodes []*forestallpb.Node) string {
+	g := r.GetGroup()
+	fieldError := regexp.MustCompile(`(^|: )` + regexp.QuoteMeta(g.GetSpec().GetDriver()) + `\.[\w.\[\]]+: `)
+	rejected := map[string]bool{}
+	for _, o := range r.GetOperations() { // newest first
+		switch {
+		case o.GetKind() != string(forestall.PreProvision) || o.GetEndedAt() == nil:
+			continue
+		case o.GetIndex() < g.GetIndex() || !fieldError.MatchString(o.GetError()):
+			return ""
+		}
+		again := rejected[o.GetNode()]
+		rejected[o.GetNode()] = true
+		if again || !slices.ContainsFunc(nodes, func(n *forestallpb.Node) bool {
+			return n.GetConnected() && n.GetEnvironment() == o.GetEnvironment() && !rejected[n.GetId()]
+		}) {
+			return o.GetError()
+		}
+	}
+	return ""
 }
 
 // blockedByAutonomy reports whether the autonomy setting is the first obstacle to the planner's next step.

@@ -1,0 +1,47 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"os"
+
+	"github.com/forestall/forestall/internal/host/listeners"
+	"github.com/forestall/forestall/internal/host/procset"
+	"github.com/forestall/forestall/internal/spec/discovered"
+)
+
+// unitDescriber is implemented by the systemd driver.
+type unitDescriber interface {
+	DescribeUnit(ctx context.Context, name string) (discovered.UnitState, error)
+}
+
+// describeHost reports what the host offers to a new group.
+func (a *Agent) describeHost(ctx context.Context, q discovered.Query) (inv discovered.Inventory, err error) {
+	units, onHost := a.parts.Drivers[discovered.Unit].(unitDescriber)
+	if !onHost {
+		return inv, errors.New("this agent has no systemd driver")
+	}
+	r, err := a.searchListeners(ctx)
+	if err != nil {
+		return inv, err
+	}
+	inv.Findings = r.Findings
+	for _, file := range discovered.CatalogFiles() {
+		if _, err := os.Stat(file); err == nil {
+			inv.Files = append(inv.Files, file)
+		}
+	}
+	bound, err := procset.Listeners()
+	for _, address := range bound {
+		inv.Ports = append(inv.Ports, int(address.Port()))
+	}
+	if err != nil || q.Unit == "" {
+		return inv, err
+	}
+	if inv.Unit, err = units.DescribeUnit(ctx, q.Unit); listeners.BelongsToHost(inv.Unit.Name) {
+		inv.Unit.Unusable = q.Unit + " belongs to the host, so it cannot move to another one"
+	} else if denied := a.permit(discovered.Spec("discovered", discovered.Finding{Type: discovered.Unit, Name: q.Unit, Node: a.self()})); denied != nil {
+		inv.Unit = discovered.UnitState{Installed: inv.Unit.Installed, Running: inv.Unit.Running, Unusable: denied.Error()}
+	}
+	return inv, err
+}

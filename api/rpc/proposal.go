@@ -1,0 +1,51 @@
+package rpc
+
+import (
+	"context"
+
+	"github.com/forestall/forestall/api/convert"
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/spec/conf"
+	"github.com/forestall/forestall/internal/spec/discovered"
+)
+
+// proposalBackend is an optional part of a Backend, which fits specs to the hosts.
+type proposalBackend interface {
+	// ProposeGroup returns the spec for a valid request.
+	ProposeGroup(context.Context, discovered.Request) (discovered.Proposal, error)
+	// ResolveSoftware completes a database's spec that does not name its programs. A new group gets
+	// the installed ones, and an existing group keeps its own.
+	ResolveSoftware(context.Context, forestall.GroupSpec) forestall.GroupSpec
+}
+
+func (s discoveryService) ProposeGroup(ctx context.Context, r *forestallpb.ProposeGroupRequest) (*forestallpb.ProposeGroupResponse, error) {
+	b, ok := s.backend.(proposalBackend)
+	if !ok {
+		return s.UnimplementedDiscoveryServer.ProposeGroup(ctx, r)
+	}
+	request := discovered.Request{
+		Create: r.GetCreate(), Protect: r.GetProtect(), ID: forestall.GroupID(r.GetId()), Copies: int(r.GetCopies()),
+		Listen: r.GetListen(), WriterPolicy: forestall.WriterPolicy(r.GetWriterPolicy()), Port: int(r.GetPort()),
+	}
+	for _, node := range r.GetNodes() {
+		request.Nodes = append(request.Nodes, forestall.NodeID(node))
+	}
+	if err := request.Validate(); err != nil {
+		return nil, err
+	}
+	p, err := b.ProposeGroup(ctx, request)
+	if err != nil {
+		return nil, err
+	}
+	spec, err := convert.Message(p.Spec, &forestallpb.GroupSpec{})
+	return &forestallpb.ProposeGroupResponse{Spec: spec, Document: conf.EncodeGroup(p.Spec), Notes: p.Notes, Exists: p.Exists, Unit: p.Unit}, err
+}
+
+// withSoftware returns spec with the programs that it would get if it were applied.
+func (p *controlPlane) withSoftware(ctx context.Context, spec forestall.GroupSpec) forestall.GroupSpec {
+	if b, ok := p.backend.(proposalBackend); ok {
+		return b.ResolveSoftware(ctx, spec)
+	}
+	return spec
+}

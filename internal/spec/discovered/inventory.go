@@ -1,0 +1,62 @@
+package discovered
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/forestall/forestall/api/forestall"
+)
+
+// InventoryDriver takes the place of a driver's name in a Query. Agents of earlier releases reject it.
+const InventoryDriver = "inventory"
+
+// Query is the spec of a task with forestall.VerbDiscover that asks for an Inventory.
+type Query struct {
+	Driver string `json:"driver"`
+	Unit   string `json:"unit,omitempty"` // the service to describe
+}
+
+// Inventory describes what a host offers to a new group.
+type Inventory struct {
+	Files    []string  `json:"files,omitempty"` // those of CatalogFiles that exist
+	Ports    []int     `json:"ports,omitempty"` // the TCP ports that are in use
+	Findings []Finding `json:"findings,omitempty"`
+	Unit     UnitState `json:"unit,omitzero"`
+}
+
+// UnitState describes a systemd service on one host.
+type UnitState struct {
+	Name      string `json:"name,omitempty"` // which differs from the queried one for an alias
+	Installed bool   `json:"installed,omitempty"`
+	Running   bool   `json:"running,omitempty"`
+	Unusable  string `json:"unusable,omitempty"` // why the systemd driver would reject it
+	Data      string `json:"data,omitempty"`     // a file or directory in which it evidently keeps data
+	Package   string `json:"package,omitempty"`  // the Debian package of its program
+}
+
+// Host is a node with its inventory.
+type Host struct {
+	Node forestall.Node
+	Inventory
+	Used    int    // the number of its slots in use
+	Problem string // why it has no inventory
+}
+
+func selectHosts(hosts []Host, keep func(Host) bool) []Host {
+	return slices.DeleteFunc(slices.Clone(hosts), func(h Host) bool { return !keep(h) })
+}
+
+func nodeIDs(hosts []Host) (ids []forestall.NodeID) {
+	for _, h := range hosts {
+		ids = append(ids, h.Node.ID)
+	}
+	return ids
+}
+
+func names(hosts []Host) string {
+	var all []string
+	for _, h := range hosts {
+		all = append(all, string(h.Node.ID))
+	}
+	return strings.Join(all, ", ")
+}

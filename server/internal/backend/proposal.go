@@ -1,0 +1,128 @@
+package backend
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/spec/discovered"
+	"github.com/forestall/forestall/server/consensus"
+	"github.com/forestall/forestall/server/fsm"
+)
+
+// softwareWithin limits how long the search for installed software delays the creation of a group.
+const softwareWithin = 5 * time.Second
+
+// ResolveSoftware implements an optional method of rpc.Backend.
+func (b *Backend) ResolveSoftware(ctx context.Context, spec forestall.GroupSpec) forestall.GroupSpec {
+	s := b.raft.State()
+	stored, _ := s.Group(spec.ID)
+	hasRun := len(s.ResourcesOf(spec.ID)) > 0 || len(stored.Route.Endpoints) > 0
+	if spec = discovered.KeepSoftware(stored.Spec, spec); hasRun || !discovered.OmitsSoftware(spec) || b.cfg.CrossSite.Spans(spec) {
+		return spec
+	}
+	var nodes []forestall.Node
+	for n := range s.Nodes() {
+		permits := func(r forestall.StandbyRule) bool {
+			return r.Environment == n.Environment && cmp.Or(r.Hosts, spec.Hosts).Matches(n)
+		}
+		if n.Environment == spec.Home && spec.Hosts.Matches(n) || slices.ContainsFunc(spec.Standbys, permits) {
+			nodes = append(nodes, n)
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, softwareWithin)
+	defer cancel()
+	return discovered.WithSoftware(spec, b.inventories(ctx, s, nodes, ""))
+}
+
+// ProposeGroup implements an optional method of rpc.Backend.
+func (b *Backend) ProposeGroup(ctx context.Context, r discovered.Request) (p discovered.Proposal, err error) {
+	s, err := b.raft.Read(ctx, consensus.Default)
+	if err != nil {
+		return p, err
+	}
+	if r.ID == "" {
+		r.ID = defaultGroupID(s, r)
+	}
+	if g, exists := s.Group(r.ID); exists {
+		return b.existingGroup(ctx, s, g, r)
+	}
+	unit := ""
+	if r.Database() == "" {
+		unit = r.Service()
+	}
+	fleet := discovered.Fleet{Hosts: b.inventories(ctx, s, slices.Collect(s.Nodes()), unit)}
+	for g := range s.Groups() {
+		fleet.Ports = append(fleet.Ports, discovered.PortsOf(g.Spec, s.ResourcesOf(g.Spec.ID))...)
+	}
+	managed := indexManaged(s)
+	for _, h := range fleet.Hosts {
+		for i := range h.Findings {
+			f := &h.Findings[i]
+			f.Node = h.Node
+			f.Skipped = cmp.Or(managed.reason(s, *f), f.Skipped)
+		}
+	}
+	return discovered.Propose(r, fleet)
+}
+
+// defaultGroupID returns the group that already manages the unit of r, or else a name that is derived from the request.
+func defaultGroupID(s fsm.State, r discovered.Request) forestall.GroupID {
+	for g := range s.Groups() {
+		if g.Spec.Systemd != nil && slices.ContainsFunc(g.Spec.Systemd.Units, func(u forestall.SystemdUnit) bool {
+			return u.Service() == r.Service() && (len(r.Nodes) == 0 || slices.Contains(r.Nodes, u.Node))
+		}) {
+			return g.Spec.ID
+		}
+	}
+	return forestall.GroupID(groupStem(cmp.Or(r.Database(), strings.TrimSuffix(r.Protect, ".service"))))
+}
+
+// existingGroup responds to a repeated request.
+func (b *Backend) existingGroup(ctx context.Context, s fsm.State, g forestall.Group, r discovered.Request) (discovered.Proposal, error) {
+	p := discovered.Proposal{Spec: g.Spec, Exists: true}
+	if g.Deleting {
+		return p, fmt.Errorf("%w: group %s is being deleted; repeat this afterwards", forestall.ErrRefused, r.ID)
+	}
+	if conflict := r.Conflict(g.Spec); conflict != "" {
+		return p, fmt.Errorf("%w: group %s already exists and %s; choose another name, or change its spec with forestall group apply", forestall.ErrRefused, r.ID, conflict)
+	}
+	if adopt := g.Spec.Capabilities().Adopt; adopt != nil && len(g.Route.Endpoints) == 0 {
+		node, _ := s.Node(adopt.Node)
+		for _, f := range b.inventories(ctx, s, []forestall.Node{node}, "")[0].Findings {
+			if f.Type == g.Spec.Driver && f.Port == adopt.Port {
+				p.Unit = f.Name
+			}
+		}
+	}
+	return p, nil
+}
+
+// inventories asks the nodes for their inventories, including the state of unit if it is not empty.
+func (b *Backend) inventories(ctx context.Context, s fsm.State, nodes []forestall.Node, unit string) []discovered.Host {
+	ctx, cancel := context.WithTimeout(ctx, discoveryTimeout(ctx))
+	defer cancel()
+	hosts := make([]discovered.Host, len(nodes))
+	var wg sync.WaitGroup
+	for i, node := range nodes {
+		h := &hosts[i]
+		if h.Node, h.Used = node, s.UsedSlots(node.ID); !b.replica.Agents.Connected(node.ID) {
+			h.Problem = "its agent is not connected"
+			continue
+		}
+		wg.Go(func() {
+			query, err := json.Marshal(discovered.Query{Driver: discovered.InventoryDriver, Unit: unit})
+			if err = cmp.Or(err, b.askAgent(ctx, node.ID, query, &h.Inventory)); err != nil {
+				h.Inventory, h.Problem = discovered.Inventory{}, err.Error()
+			}
+		})
+	}
+	wg.Wait()
+	return hosts
+}
