@@ -18,6 +18,7 @@ import (
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/spec/discovered"
 )
 
 // Approval is a call that needs a second person's approval. It is valid once, for the
@@ -187,6 +188,11 @@ func unchanged(s State, req proto.Message) bool {
 	switch r := req.(type) {
 	case *forestallpb.ApplyGroupRequest:
 		g, exists := s.Group(forestall.GroupID(r.GetSpec().GetId()))
+		if spec, err := groupSpec(r.GetSpec()); exists && err == nil && discovered.OmitsSoftware(spec) {
+			if m, err := convert.Message(discovered.KeepSoftware(g.Spec, spec), &forestallpb.GroupSpec{}); err == nil {
+				r = &forestallpb.ApplyGroupRequest{Spec: m}
+			}
+		}
 		stored, err := convert.Message(g.Spec, &forestallpb.GroupSpec{})
 		if exists && err == nil && proto.Equal(stored, r.GetSpec()) {
 			return true
