@@ -1,8 +1,21 @@
 ARCHES ?= amd64 arm64
 PREFIX ?= /usr/local
 
-.PHONY: package install test-packages test-packages-short test-monitoring test-monitoring-short
-package: build ## Build .deb, .rpm and tar archives for ARCHES (amd64 arm64) into dist/
+# The systems for which a release has only the CLI.
+CLI_TARGETS := darwin/amd64 darwin/arm64 windows/amd64
+
+.PHONY: need-ui release-check release package install test-packages test-packages-short test-monitoring test-monitoring-short
+need-ui:
+	@test -n '$(UI)' || { echo 'packages include the web UI; install Node.js 20.19 or newer to build it' >&2; exit 1; }
+
+release-check:
+	@tools/package/check-release.sh
+
+release: need-ui release-check build ## Build a release into dist/: packages, archives, the CLI for macOS and Windows, and checksums
+	@tools/apt-get.sh zip:zip
+	tools/package/build.sh dist '$(VERSION)' '$(LDFLAGS)' $(ARCHES) $(CLI_TARGETS)
+
+package: need-ui build ## Build .deb, .rpm and tar archives for ARCHES (amd64 arm64) into dist/
 	tools/package/build.sh dist '$(VERSION)' '$(LDFLAGS)' $(ARCHES)
 
 install: build bin/forestall-provider-ec2 ## Install the programs, units, completions and manual below PREFIX (/usr/local)
@@ -12,7 +25,7 @@ install: build bin/forestall-provider-ec2 ## Install the programs, units, comple
 test-package = PROGRAMS='server agent forestall' FORMATS='$(2)' tools/package/build.sh bin/packages/$(1) $(1) '-X $(MODULE)/internal/version.version=$(1)' $$(go env GOARCH)
 
 test-packages: build ## Install the packages under systemd, run a predicted move, upgrade under load and uninstall (root)
-	@tools/apt-get.sh /lib/systemd/systemd:systemd dbus-daemon:dbus ip:iproute2 rpm:rpm ruby:ruby
+	@tools/apt-get.sh /lib/systemd/systemd:systemd dbus-daemon:dbus ip:iproute2 rpm:rpm ruby:ruby ansible-playbook:ansible-core
 	@tools/postgres.sh
 	@$(INSTALL_mariadb)
 	$(call test-package,v0.0.1,deb rpm tar)

@@ -37,7 +37,9 @@ for entry in bash:bash-completion/completions/forestall fish:fish/vendor_complet
 	mkdir -p "${file%/*}"
 	bin/forestall completion "${entry%%:*}" >"$file"
 done
-cp -r --no-preserve=mode docs/. LICENSE NOTICE "$doc"
+cp -r --no-preserve=mode docs/. LICENSE NOTICE tools/ansible "$doc"
+cat NOTICE - <<<$'\nDebian has the license in /usr/share/common-licenses/Apache-2.0.' >"$doc/copyright"
+[ ! -e "$bin/THIRD-PARTY-LICENSES" ] || install -m 644 "$bin/THIRD-PARTY-LICENSES" "$doc"
 sed 's,](docs/,](,g' CHANGELOG.md >"$doc/CHANGELOG.md"
 sed -i 's,\.\./CHANGELOG,CHANGELOG,' "$doc"/*.md "$doc"/*/*.md
 install -m 644 tools/package/{server,agent}.yaml "$doc/examples"

@@ -1,9 +1,14 @@
 #!/bin/sh
 set -e
+case $1 in abort-*) exit 0 ;; esac # dpkg undoes a refused removal or a failed upgrade
 for account in forestall:/var/lib/forestall forestall-workload:/nonexistent; do
 	getent passwd "${account%:*}" >/dev/null ||
 		useradd --system --user-group --no-create-home --home-dir "${account#*:}" --shell /usr/sbin/nologin "${account%:*}"
 done
+if [ ! -e /etc/forestall/server.yaml ] && [ ! -e /etc/forestall/agent.yaml ]; then
+	echo "To start a cluster on this host, run: forestall init"
+	echo "To add this host to a cluster, run:   forestall join TOKEN"
+fi
 [ -d /run/systemd/system ] || exit 0
 systemctl daemon-reload
 

@@ -28,7 +28,7 @@ export function Checks() {
           name="Check results"
           rows={query.data?.checks}
           rowKey={(c) => `${c.check} ${c.subject} ${c.detail}`}
-          empty="Check the ports, clocks and certificates of all hosts, and the placement of the servers."
+          empty="Check all hosts and groups against the production checklist."
           columns={{
             Result: (c) => <Status of={c.status === "ok" ? "passed" : c.status} />,
             Check: (c) => c.check,
