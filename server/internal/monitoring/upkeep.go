@@ -10,6 +10,7 @@ import (
 	"github.com/forestall/forestall/internal/install/diagnose"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/backend"
+	"github.com/forestall/forestall/server/internal/notify"
 )
 
 const (
@@ -90,7 +91,7 @@ func (c *clusterCheck) checkSnapshot(state fsm.State) {
 
 func (c *clusterCheck) checkReceivers(state fsm.State) {
 	const add = "forestall notify add URL"
-	stored, failing := 0, []string(nil)
+	stored, failing := notify.Health(state)
 	for _, problem := range failing {
 		c.report.Advise("receivers", "cluster", state.ClusterID(), problem, "correct the receiver, then run: forestall notify test")
 	}
