@@ -46,6 +46,7 @@ import (
 	"github.com/forestall/forestall/agent/internal/restart"
 	"github.com/forestall/forestall/agent/internal/rolecheck"
 	"github.com/forestall/forestall/agent/internal/sampler"
+	"github.com/forestall/forestall/agent/internal/secrets"
 	"github.com/forestall/forestall/agent/internal/selffence"
 	"github.com/forestall/forestall/agent/internal/shutdown"
 	"github.com/forestall/forestall/agent/internal/takeover"
@@ -155,6 +156,7 @@ type Agent struct {
 	reads       *reads.Service
 	roleChecks  *rolecheck.Server
 	keys        *identity.Keys
+	secrets     *secrets.Keeper
 	selfFence   *selffence.Keeper
 	peerAddress string // advertised address of the peer API; empty if it is not served
 
@@ -246,6 +248,7 @@ func (a *Agent) run(ctx context.Context) error {
 	peerClient := peers.NewClient(a.peerConfig())
 	defer peerClient.Close()
 	a.leases = lease.New(guard, leaseClient.Renew, peerClient, a.log, a.parts.Metrics)
+	a.secrets = a.newSecrets(servers)
 	if a.runner, err = a.newRunner(a.leases); err != nil {
 		return err
 	}
@@ -317,6 +320,7 @@ func (a *Agent) run(ctx context.Context) error {
 	group.Go(func() error { return a.newUplink(servers).Run(ctx) })
 	group.Go(func() error { a.keys.RenewCertificate(ctx); return nil })
 	group.Go(func() error { a.keys.Follow(ctx); return nil })
+	group.Go(func() error { a.secrets.Run(ctx); return nil })
 	group.Go(func() error { return healthServer.Serve(ctx) })
 	group.Go(func() error { a.serveOTLP(ctx); return nil })
 	group.Go(func() error { a.serveShutdown(ctx); return nil })

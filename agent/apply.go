@@ -58,6 +58,7 @@ func (a *Agent) applyAssignments(ctx context.Context) error {
 			if err := a.assignments.Commit(next); err != nil {
 				unsaved(err)
 			}
+			a.secrets.Wake()
 			a.watchers.CheckNow(func(r forestall.Resource) bool { return next.GroupChanged(last, r.Group) }) // a move waits for replication positions too
 			if ticks.Stop(); len(holding) > 0 {
 				ticks.Reset(drainPollEvery)

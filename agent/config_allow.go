@@ -33,7 +33,7 @@ type Allow struct {
 func (c Config) rootWorkloads() bool { return c.WorkloadUser == "" && os.Geteuid() == 0 }
 
 func (c Config) allowPolicy() allow.Policy {
-	return allow.Policy{Node: c.Node, Address: c.Address, WorkloadUser: c.WorkloadUser, Lists: allow.Lists(c.Allow)}
+	return allow.Policy{Node: c.Node, Address: c.Address, WorkloadUser: c.WorkloadUser, Lists: allow.Lists(c.Allow), Secrets: c.secretsDir()}
 }
 
 // Addresses returns the policy that allow.listen and allow.connect define.

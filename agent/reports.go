@@ -110,6 +110,7 @@ func (a *Agent) inventory(ctx context.Context) (out []*forestallpb.Holding, comp
 // onAck distributes the content of a leader's acknowledgement.
 func (a *Agent) onAck(ack *forestallpb.ReportAck) {
 	a.keys.Announce(ack.GetKeysVersion())
+	a.secrets.Announce(ack.GetSecretsVersion())
 	a.shutdown.Update(ack.GetHandOvers())
 	a.failed.acknowledge(a.router, ack.GetFailedEndpoints())
 	a.advice.Update(ack)

@@ -70,7 +70,7 @@ func (a *Agent) peerConfig() peers.Config {
 
 func (a *Agent) newProber() *prober.Prober {
 	return prober.New(prober.Config{
-		Address: a.cfg.Address, Cluster: a.node.Cluster, Probes: a.parts.Probes, Permit: a.cfg.allowPolicy().PermitProbe,
+		Address: a.cfg.Address, Cluster: a.node.Cluster, Probes: a.parts.Probes, Permit: a.cfg.allowPolicy().PermitProbe, Resolve: a.cfg.allowPolicy().Resolve,
 		Pipeline: a.evidence, Report: a.report, Recorder: a.recorder, Log: a.log, Metrics: a.parts.Metrics,
 		CertificateChanged: func() { a.certs.Refresh() }, // a.certs is not set yet, because it needs the prober
 	})
@@ -96,11 +96,8 @@ func (a *Agent) newWatchers() *watch.Set {
 // usable returns the assigned resource with its spec restricted to what this node's allow
 // lists permit for monitoring.
 func (a *Agent) usable(as assignment.Assigned) assignment.Assigned {
-	if a.cfg.allowPolicy().Restricts() {
-		spec, _ := a.runner.Usable(as.Resource.ID, as.Spec) // the reloader reports the error
-		return as.Restricted(spec)
-	}
-	return as
+	spec, _ := a.runner.Usable(as.Resource.ID, as.Spec) // the reloader reports the error
+	return as.Restricted(spec)
 }
 
 func (a *Agent) newHealthServer() *health.Server {
@@ -137,7 +134,7 @@ func (a *Agent) newRunner(leases *lease.Keeper) (*act.Runner, error) {
 	return act.New(act.Config{
 		Node: a.cfg.Node, Host: a.cfg.Address, Drivers: a.parts.Drivers, Guardian: a.epochs, Leases: leases, Dir: a.dir.Root(),
 		Dirs: a.dir.Resource, Progress: a.onTaskUpdate, Ask: a.parts.Ask, Restrict: a.cfg.allowPolicy().Restrict, Log: a.log, Metrics: a.parts.Metrics,
-		Remedy: a.runRemedy,
+		Remedy: a.runRemedy, AwaitSecrets: a.secrets.Await,
 		// a.watchers is not set yet, because the watchers need the runner.
 		DataDir: func(id forestall.ResourceID) string { return a.watchers.DataDir(id) },
 	})
@@ -151,7 +148,7 @@ func (a *Agent) newRestarter() *restart.Restarter {
 
 func (a *Agent) newTakeoverChecker() *takeover.Checker {
 	return takeover.New(takeover.Config{
-		Node: a.cfg.Node, Host: a.cfg.Address, Drivers: a.parts.Drivers, Dir: a.dir.Resource, Usable: a.runner.Usable, Report: a.outbox.AddTask,
+		Node: a.cfg.Node, Host: a.cfg.Address, Drivers: a.parts.Drivers, Dir: a.dir.Resource, Usable: a.usableForTakeover, Report: a.outbox.AddTask,
 	})
 }
 

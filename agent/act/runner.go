@@ -65,6 +65,8 @@ type Config struct {
 	Remedy func(ctx context.Context, args []string, user string) (string, error)
 	// DataDir, if set, returns the data directory that a resource's driver reports, or "".
 	DataDir func(forestall.ResourceID) string
+	// AwaitSecrets, if set, waits briefly until the node has the generated secrets of a spec.
+	AwaitSecrets func(context.Context, forestall.GroupSpec) error
 	// Restrict, if set, adapts a spec to the node. With an error, the node forbids the
 	// spec, and the result is safe only for monitoring and stopping.
 	Restrict func(forestall.GroupSpec) (forestall.GroupSpec, error)
@@ -334,6 +336,9 @@ func (r *Runner) do(ctx context.Context, t forestall.Task) forestall.TaskResult 
 		UnseenRestarts: t.UnseenRestarts, Lossless: t.Lossless, DiscardData: t.DiscardData, Progress: r.progress(t.ID),
 	}
 	verb, err := r.verbOf(d, t)
+	if err == nil && t.Verb == forestall.VerbProvision && r.cfg.AwaitSecrets != nil { // only a new resource precedes its assignment
+		err = r.cfg.AwaitSecrets(vctx, ref.Spec)
+	}
 	if err == nil {
 		ref.Spec, err = r.specFor(t, ref.Spec)
 	}

@@ -37,6 +37,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/prediction"
 	"github.com/forestall/forestall/cmd/forestall/internal/preflight"
 	"github.com/forestall/forestall/cmd/forestall/internal/rollout"
+	"github.com/forestall/forestall/cmd/forestall/internal/secret"
 	"github.com/forestall/forestall/cmd/forestall/internal/security"
 	"github.com/forestall/forestall/cmd/forestall/internal/simulation"
 	"github.com/forestall/forestall/cmd/forestall/internal/snapshot"
@@ -79,7 +80,7 @@ func rootCommand(env *cli.Env) *cobra.Command {
 	cli.AddSection(cmd, "Workload", node.DiscoverCommand(env), group.Command(env), group.ResourceCommand(env), operation.Command(env), rollout.Command(env), approval.Command(env))
 	cli.AddSection(cmd, "Automation", automation.Command(env), automation.PauseCommand(env), automation.MaintenanceCommand(env), automation.KillSwitchCommand(env), automation.StormCommand(env))
 	cli.AddSection(cmd, "Infrastructure", environment.Command(env), node.Command(env), node.HostCommand(env), cluster.ServerCommand(env), snapshot.Command(env), federation.Command(env), federation.DatacenterCommand(env))
-	cli.AddSection(cmd, "Access", security.LoginCommand(env), security.TokenCommand(env), security.Command(env), security.AuditCommand(env))
+	cli.AddSection(cmd, "Access", security.LoginCommand(env), security.TokenCommand(env), secret.Command(env), security.Command(env), security.AuditCommand(env))
 	cli.AddSection(cmd, "Planning", explain.PlanCommand(env), cost.Command(env), simulation.Command(env), backtesting.Command(env), prediction.ModelCommand(env), preflight.Command(env), specfile.Command(env))
 	cli.AddSection(cmd, "Other", demo.Command(env), devCommand(env), versionCommand(env), completion.Command())
 	cmd.SetHelpCommandGroupID("Other")

@@ -114,6 +114,9 @@ type process struct {
 	servedRequests sync.Map               // the copy requests, by session ID
 	inert          atomic.Pointer[inertCheck]
 
+	client         atomic.Pointer[[32]byte] // a digest of what applyClient has set
+	clientDatabase atomic.Pointer[string]   // known to exist
+
 	audits   periodic
 	tables   tableComparison
 	replaced replacedTables         // guarded like tables

@@ -38,6 +38,7 @@ func (d *Driver) Reload(ctx context.Context, ref drivers.Ref) ([]forestall.Pendi
 		return nil, ref.Wrap("reload", err)
 	}
 	pending, err := s.applySettings(ctx)
+	err = cmp.Or(err, s.applyClient(ctx))
 	if err := s.noteDrift(ctx, p); err != nil {
 		d.cfg.Log.Debug("cannot compare the settings", "resource", ref.Resource, "err", err)
 	}

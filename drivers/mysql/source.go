@@ -71,9 +71,14 @@ func (s *server) awaitSource(ctx context.Context) (src source, err error) {
 	return src, err
 }
 
+// linkDigest returns link.Password for the password of the account forestall.
+func linkDigest(password string) string {
+	digest := sha256.Sum256([]byte(replicationPassword(password)))
+	return hex.EncodeToString(digest[:4])
+}
+
 func (s *server) querySource(ctx context.Context, address string) (src source, _ error) {
-	digest := sha256.Sum256([]byte(replicationPassword(s.storedPassword())))
-	src.link = link{Source: address, Account: replicaAccount, Password: hex.EncodeToString(digest[:4]), Delay: int(s.spec.Delay().Seconds())}
+	src.link = link{Source: address, Account: replicaAccount, Password: linkDigest(s.storedPassword()), Delay: int(s.spec.Delay().Seconds())}
 	err := s.remote(ctx, address, func(ctx context.Context, c *session) (err error) {
 		if src.status, err = queryStatus(ctx, c); err != nil {
 			return err

@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"crypto/sha256"
 	"sync"
 	"sync/atomic"
 
@@ -18,7 +19,8 @@ type memory struct {
 	successor  cell[successor]
 	archive    cell[*archiveWatch]
 	slotCopies cell[slotCopyState]
-	restarting cell[bool] // the driver restarts the standby outside a task
+	client     cell[[sha256.Size]byte] // see clientDigest
+	restarting cell[bool]              // the driver restarts the standby outside a task
 }
 
 func (s *server) memory() *memory {

@@ -137,7 +137,7 @@ func (s *server) applySpec(ctx context.Context, postmaster procset.Proc, c *pgx.
 	if last.err == nil && last.system == system {
 		noteWorking(true)
 	}
-	err = errors.Join(last.err, s.checkAlterSystem(), s.applyPassword(ctx, a), s.usable().shareConfig(ctx))
+	err = errors.Join(last.err, s.checkAlterSystem(), s.applyPassword(ctx, a), s.applyClient(ctx), s.usable().shareConfig(ctx))
 	if !standby {
 		err = errors.Join(err, exposePartialSegments(s.dir, a), s.watchArchive(ctx, a, postmaster, c))
 	} else if s.r.Source != "" {

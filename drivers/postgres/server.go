@@ -123,11 +123,19 @@ func (s *server) layOut(ctx context.Context) (owned.Account, error) {
 
 // writePassFile stores the password for the WAL receiver and PostgreSQL's tools.
 func writePassFile(spec *forestall.PostgresSpec, p resourceDir, a owned.Account, secret string) error {
-	line := "*:*:*:" + spec.User + ":" + strings.NewReplacer(`\`, `\\`, ":", `\:`).Replace(secret) + "\n"
-	if old, err := readInside(p.Run(), passFile); err == nil && string(old) == line {
+	if passFileHas(spec, p, secret) {
 		return nil
 	}
-	return a.Write(p.Run(), passFile, []byte(line))
+	return a.Write(p.Run(), passFile, []byte(passLine(spec, secret)))
+}
+
+func passLine(spec *forestall.PostgresSpec, secret string) string {
+	return "*:*:*:" + spec.User + ":" + strings.NewReplacer(`\`, `\\`, ":", `\:`).Replace(secret) + "\n"
+}
+
+func passFileHas(spec *forestall.PostgresSpec, p resourceDir, secret string) bool {
+	old, err := readInside(p.Run(), passFile)
+	return err == nil && string(old) == passLine(spec, secret)
 }
 
 // command returns a command that runs a PostgreSQL program or a hook as the server's user.

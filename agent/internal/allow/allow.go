@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/forestall/forestall/agent/internal/secrets"
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/internal/net/netallow"
 	"github.com/forestall/forestall/internal/spec/specref"
@@ -29,6 +30,11 @@ type Policy struct {
 	Address      string // the node's host name or IP address
 	WorkloadUser string
 	Lists        Lists
+	// Secrets is the directory of the generated secrets. Whatever the lists allow, a spec can use
+	// those of its own group and no others.
+	Secrets secrets.Dir
+
+	group forestall.GroupID // of the spec that is being checked
 }
 
 func (l Lists) list(kind string) []string {
@@ -80,13 +86,13 @@ func (p Policy) Restricts() bool {
 		p.Lists.Listen != nil || p.Lists.Connect != nil
 }
 
-// Restrict applies workload_user to a spec. If the spec names something that this node
+// Restrict applies workload_user to a spec, and resolves its secrets. If the spec names something that this node
 // forbids, it returns an error and a spec in which those fields are unusable.
 func (p Policy) Restrict(spec forestall.GroupSpec) (forestall.GroupSpec, error) {
-	if !p.Restricts() {
+	if !p.Restricts() && p.Secrets == "" {
 		return spec, nil
 	}
-	spec = specref.WithUser(spec, p.WorkloadUser)
+	spec, p.group = specref.WithUser(p.Resolve(spec), p.WorkloadUser), spec.ID
 	var errs []error
 	reported := map[string]bool{}
 	for _, ref := range specref.Refs(spec, p.Address) {
@@ -125,7 +131,8 @@ func (p Policy) permitIncluded(ref specref.Ref, read map[string]bool) error {
 // PermitProbe returns an error if a probe would use something that this node forbids.
 // Its destination is checked each time it connects.
 func (p Policy) PermitProbe(spec forestall.GroupSpec, probe forestall.ProbeSpec) error {
-	spec.Probes = []forestall.ProbeSpec{probe}
+	spec.Probes, p.group = []forestall.ProbeSpec{probe}, spec.ID
+	spec = p.Resolve(spec)
 	for _, ref := range specref.Refs(spec, p.Address) {
 		if ref.Kind == specref.Connect || !specref.UsedByProbes(ref.Field) {
 			continue
@@ -159,6 +166,9 @@ func (p Policy) PermitDomain(field, xml string) error {
 }
 
 func (p Policy) permit(ref specref.Ref) error {
+	if owner, isSecret := p.secretOwner(ref); isSecret {
+		return p.permitSecret(ref, owner)
+	}
 	switch {
 	case !p.Restricts():
 	case ref.Kind == specref.Listen, ref.Kind == specref.Connect:

@@ -38,6 +38,8 @@ type Config struct {
 	Address string // the node's host name or IP address
 	Cluster string
 	Probes  map[string]probes.Probe // by type
+	// Resolve, if set, replaces the references to generated secrets in a spec with paths.
+	Resolve func(forestall.GroupSpec) forestall.GroupSpec
 	// Permit returns an error if the node forbids a probe.
 	Permit func(forestall.GroupSpec, forestall.ProbeSpec) error
 	// Pipeline turns results into evidence, which is passed to Report.
@@ -127,6 +129,11 @@ func jobsOf(a *assignment.Assignment) map[string]job {
 // probe runs one probe periodically until ctx ends. The first run is at a random time in the
 // first interval, and later intervals have 10% jitter, so that agents do not synchronize.
 func (pr *Prober) probe(ctx context.Context, p job) {
+	if pr.cfg.Resolve != nil {
+		withProbe := p.Spec
+		withProbe.Probes = []forestall.ProbeSpec{p.Probe}
+		p.Spec, p.Probe = pr.cfg.Resolve(p.Spec), pr.cfg.Resolve(withProbe).Probes[0]
+	}
 	ctx, observer := pr.observe(ctx, p)
 	defer pr.observed.Delete(observer)
 	check := paced(ctx, p, pr.implementation(p))

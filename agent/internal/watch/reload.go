@@ -18,12 +18,14 @@ const reloadEvery = 5 * time.Second
 type reloader struct {
 	checks chan statusCheck // holds at most one
 	result atomic.Pointer[reloadResult]
+	files  atomic.Uint64 // counts the announced changes of files that the spec refers to
 }
 
 // statusCheck is what the reloader needs from one status check of a running resource.
 type statusCheck struct {
 	ready bool
-	tasks int // tasks that had ended before the check
+	tasks int    // tasks that had ended before the check
+	files uint64 // see reloader.files
 }
 
 type reloadResult struct {
@@ -46,11 +48,12 @@ func (l *reloader) report(seen forestall.Observed, tasks int, spec []byte) *fore
 	case "no":
 		return nil
 	case "yes":
-		if l.result.Load().covers(statusCheck{seen.Ready, tasks}, spec) {
+		check := statusCheck{seen.Ready, tasks, l.files.Load()}
+		if l.result.Load().covers(check, spec) {
 			break
 		}
 		select {
-		case l.checks <- statusCheck{seen.Ready, tasks}:
+		case l.checks <- check:
 		default:
 		}
 	}

@@ -129,6 +129,16 @@ func (s *Set) CheckNow(matches func(forestall.Resource) bool) {
 	}
 }
 
+// ReloadNow has the resources of a group apply a changed file without waiting for the next periodic reload.
+func (s *Set) ReloadNow(group forestall.GroupID) {
+	for _, w := range s.running.All() {
+		if w.assigned().Resource.Group == group {
+			w.reloader.files.Add(1)
+		}
+	}
+	s.CheckNow(func(r forestall.Resource) bool { return r.Group == group })
+}
+
 // DataDir returns the data directory that a resource's driver reports, or "".
 func (s *Set) DataDir(id forestall.ResourceID) string {
 	w := s.running.Get(string(id))
