@@ -14,14 +14,14 @@ func TestRedisUsersAreValidated(t *testing.T) {
 		{"a\nb", "/w", "+get"}:                                   "users[1].name",
 		{"web", "/admin", "+get"}:                                "users[1].password_file",
 		{"web", "/w", ""}:                                        "users[1].rules",
-		{"web", "/w", "+get >secret"}:                            "rule 2",
+		{"web", "/w", "+get >hunter2"}:                           "rule 2",
 		{"web", "/w", "nopass"}:                                  "rule 1",
 		{"web", "/w", "(+@all)"}:                                 "rule 1",
 		{"web", "/w", "+CONFIG|get"}:                             "reserved",
 	} {
 		var f fieldChecker
 		(&RedisSpec{PasswordFile: "/admin", ClientPasswordFile: "/c", Users: []RedisUser{{"first", "/f", "+get"}, user}}).validateUsers(&f)
-		if err := f.err(); (err == nil) != (want == "") || err != nil && (!strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "secret")) {
+		if err := f.err(); (err == nil) != (want == "") || err != nil && (!strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hunter2")) {
 			t.Errorf("%q: got %v, want %q", user, err, want)
 		}
 	}

@@ -24,6 +24,7 @@ import { Protection } from "./Protection";
 import { Reads } from "./Reads";
 import { Remedies } from "./Remedies";
 import { Risk } from "./Risk";
+import { Secrets } from "./Secrets";
 import { summarize } from "./summary";
 import { Traffic } from "./Traffic";
 
@@ -148,6 +149,7 @@ export default function GroupPage({ id }: { id: string }) {
               <Reads group={group} />
               <Protection group={group} />
               <Backups group={group} />
+              <Secrets group={group} />
               {latest && <LatestOperation id={latest} />}
             </Stack>
           </div>
