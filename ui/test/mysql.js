@@ -13,10 +13,12 @@ export async function reviewMySQLGroup({ page, visit, button, link, field, dialo
   await field("Replay delay").waitFor();
   await field("Commits never wait for these standbys").waitFor();
   assert.equal(await field("Path prefixes").count(), 0);
+  assert.equal(await field("Password file").inputValue(), "secret:forestall");
+  await field("Password file").fill("");
   await button("Review changes").click();
   await field("Password file").and(page.locator("[aria-invalid=true]")).waitFor();
   await inspect("editor-mysql");
-  await field("Password file").fill("/etc/forestall/orders.password");
+  await field("Password file").fill("secret:forestall");
   await button("Review changes").click();
   await see(/\+\s*kind: database/, dialog());
   await see(/\+\s+sync_policy: "?degrade_after 5s/, dialog());

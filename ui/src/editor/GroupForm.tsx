@@ -2,6 +2,7 @@ import { Stack } from "@mantine/core";
 import { use, type ReactNode } from "react";
 import { useDrivers, useEnvironments } from "../api/queries";
 import { Hint, Panel } from "../components/basics";
+import { AccountFields } from "./AccountFields";
 import { CommandField } from "./CommandField";
 import { EnvField } from "./EnvField";
 import { CheckField, DraftContext, LinesField, ListField, read, SelectField, TextField, write } from "./fields";
@@ -59,12 +60,8 @@ const driverFields: Record<string, ReactNode> = {
   postgres: (
     <Row>
       <SelectField field="postgres.tls" label="Replication certificates" options={["issued"]} placeholder="none" />
-      <TextField
-        field="postgres.password_file"
-        label="Password file"
-        help="Path on each node to the password of Forestall's database role."
-      />
-      <TextField field="postgres.bin_dir" label="PostgreSQL programs" help="The directory that contains initdb." />
+      <AccountFields driver="postgres" />
+      <TextField field="postgres.bin_dir" label="PostgreSQL programs" help="Default: the installed version." />
       <TextField field="postgres.port" label="Port" numeric help="Default: a free port." />
       <SyncFields driver="postgres" />
       <TextField
@@ -111,6 +108,10 @@ export function GroupForm({ exists }: { exists: boolean }) {
       write(next, "writer_policy", chosen?.holds_data || name === "libvirt" ? undefined : "multi");
       write(next, "instances", undefined);
       write(next, "max_instances", undefined);
+      if (["postgres", "mysql", "redis"].includes(name)) {
+        write(next, `${name}.password_file`, "secret:forestall");
+        write(next, `${name}.client_password_file`, "secret:app");
+      }
       const members = memberLists[name];
       if (members) {
         write(next, members, [{}]);

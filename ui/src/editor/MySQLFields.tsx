@@ -1,4 +1,5 @@
 import { Hint } from "../components/basics";
+import { AccountFields } from "./AccountFields";
 import { ListField, TextField } from "./fields";
 import { SyncFields } from "./SyncFields";
 
@@ -14,17 +15,8 @@ export function MySQLFields() {
   return (
     <>
       <div className="tiles fields">
-        <TextField
-          field="mysql.password_file"
-          label="Password file"
-          help="Path on each node to the password of Forestall's database account."
-        />
-        <TextField
-          field="mysql.server"
-          label="Server program"
-          placeholder="/usr/sbin/mysqld"
-          help="The path of mysqld or mariadbd."
-        />
+        <AccountFields driver="mysql" />
+        <TextField field="mysql.server" label="Server program" help="Default: the installed mysqld or mariadbd." />
         <TextField field="mysql.port" label="Port" numeric help="Default: a free port." />
         <SyncFields driver="mysql" />
         <TextField field="mysql.binlog_dir" label="Binary log directory" help="Default: the resource's directory." />

@@ -1,4 +1,5 @@
 import { Hint } from "../components/basics";
+import { AccountFields } from "./AccountFields";
 import { LinesField, ListField, TextField } from "./fields";
 
 const AdoptedServer = ({ at }: { at: string }) => (
@@ -14,12 +15,7 @@ export function RedisFields() {
   return (
     <>
       <div className="tiles fields">
-        <TextField
-          field="redis.password_file"
-          label="Password file"
-          help="Path on each node to the password of Forestall's user."
-        />
-        <TextField field="redis.client_password_file" label="Client password file" />
+        <AccountFields driver="redis" />
         <TextField field="redis.port" label="Port" numeric help="Default: a free port." />
         <TextField field="redis.tls.cert_file" label="TLS certificate file" help="Default: no encryption." />
         <TextField field="redis.tls.key_file" label="TLS key file" />
