@@ -7,7 +7,10 @@ import (
 	"testing/synctest"
 	"time"
 
+	"google.golang.org/protobuf/types/known/timestamppb"
+
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 )
 
@@ -81,4 +84,41 @@ func TestTimeoutFlagLimitsWaitForOperation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		runCLI(t.Context(), shop(t), admin, "", false, "group", "delete", "shop", "--stop", "--yes", "--timeout", "5s").expect(t, 5, "not deleted after 5s", "shop-east-1 is Degraded")
 	})
+}
+
+func TestApplyWaitsOnlyForWhatCanStillChange(t *testing.T) {
+	active := []*forestallpb.Resource{{Id: "shop-1", State: "Active"}}
+	rejected := []*forestallpb.Operation{{Kind: "pre-provision", State: "undone", Node: "n1", Environment: "east", EndedAt: timestamppb.Now(), Error: "shop-1 on n1: process.command[0]: shop: install it"}}
+	for name, c := range map[string]struct {
+		resources  []*forestallpb.Resource
+		operations []*forestallpb.Operation
+		pending    bool
+		nodes      []string
+		code       int
+		stderr     string
+		took       time.Duration
+	}{
+		"unprotected by design": {active, nil, false, nil, 0, "", 0},
+		"protection is pending": {active, nil, true, nil, 0, "waiting for protection", time.Minute},
+		"the node rejects it":   {nil, rejected, false, []string{"n1"}, cli.ExitRefused, "install it", 0},
+		"another node is left":  {nil, rejected, false, []string{"n1", "n2"}, cli.ExitRunning, "install it", time.Minute},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				nodes := &forestallpb.ListNodesResponse{}
+				for _, id := range c.nodes {
+					nodes.Nodes = append(nodes.Nodes, &forestallpb.Node{Id: id, Environment: "east", Connected: new(true)})
+				}
+				g := &forestallpb.Group{Spec: &forestallpb.GroupSpec{Id: "shop", Driver: "process"}, Resources: c.resources, Protection: &forestallpb.Protection{State: "unprotected", Pending: c.pending}}
+				began := time.Now()
+				responses{
+					"ApplyEnvironment": &forestallpb.ApplyEnvironmentResponse{}, "ApplyGroup": &forestallpb.ApplyGroupResponse{}, "ListNodes": nodes,
+					"GetGroup": &forestallpb.GetGroupResponse{Group: g, Operations: c.operations},
+				}.run(t.Context(), "group apply -f testdata/shop.yaml --wait --timeout 1m").expect(t, c.code, c.stderr)
+				if took := time.Since(began); took != c.took {
+					t.Errorf("took %s, want %s", took, c.took)
+				}
+			})
+		})
+	}
 }

@@ -382,3 +382,20 @@ func TestReleaseChangeRequiresRollout(t *testing.T) {
 	}
 	r.must(Transition{Resource: "shop-1", Trigger: TriggerFail, Hard: true}, PutGroup{Spec: of("1.2")}) // allowed, because the release may have caused the failure
 }
+
+func TestActivationKeepsReasonOfDegradedResource(t *testing.T) {
+	r := newReplica(t)
+	r.world()
+	r.setSpec(spec("shop", forestall.Multi))
+	r.active("shop", "shop-1", "e1")
+	r.standby("shop", "shop-2", "w1")
+	g, _ := r.s.Group("shop")
+	activate := Transition{Resource: "shop-2", Trigger: TriggerActivate, Operation: "op", Epoch: g.Epoch, Reason: "promoted"}
+	r.must(StartOperation{operation("op", forestall.Switchover, "shop", "shop-1", "shop-2")}, activate,
+		Transition{Resource: "shop-2", Trigger: TriggerDegrade, Reason: "memory is low"}, CommitEpoch{Operation: "op", Epoch: g.Epoch + 1, Proof: ProofMulti})
+	activate.Epoch++
+	r.must(activate)
+	if x, _ := r.s.Resource("shop-2"); !x.IsActive() || x.Health != forestall.HealthDegraded || x.Reason != "memory is low" {
+		t.Errorf("%+v", x)
+	}
+}

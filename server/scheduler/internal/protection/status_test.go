@@ -54,6 +54,44 @@ func TestProtectionNamesTheReasonAndTheRemedy(t *testing.T) {
 	}
 }
 
+func TestProtectionIsPendingOnlyIfNoOperatorIsNeeded(t *testing.T) {
+	noStandby := func(in *situation.Snapshot) {
+		fixture.LowerScore(in)
+		in.Spec.Standbys[0].When.Always, in.Members = true, in.Members[:1]
+	}
+	unprobed := func(in *situation.Snapshot) { in.Members[0].Seen.PassingFrom = nil }
+	lose := func(in *situation.Snapshot) { in.Places[1].Nodes[0].Connected = false }
+	formerUnit := func(in *situation.Snapshot) {
+		in.Spec.Driver, in.Spec.Standbys = "systemd", nil
+		in.Spec.Systemd = &forestall.SystemdSpec{Units: []forestall.SystemdUnit{{Name: "web", Node: "west-1", Port: 80}, {Name: "web", Node: "east-1", Port: 80, Standby: true}}}
+		in.Members[1].Role, in.Members[1].Phase = forestall.RoleNone, forestall.Quarantine
+	}
+	type changes = []func(*situation.Snapshot)
+	for name, c := range map[string]struct {
+		changes changes
+		pending bool
+		remedy  string
+	}{
+		"a standby is due":       {changes{noStandby}, true, "wait for provisioning"},
+		"autonomy recommend":     {changes{noStandby, func(in *situation.Snapshot) { in.Spec.Policy.Autonomy = forestall.Recommend }}, false, "policy.autonomy"},
+		"no permanent standby":   {changes{noStandby, func(in *situation.Snapshot) { in.Spec.Standbys[0].When.Always = false }}, false, "add a rule"},
+		"probes are starting":    {changes{unprobed, func(in *situation.Snapshot) { in.Members[0].PhaseSince = in.Now }}, true, "wait a few seconds"},
+		"probes never started":   {changes{unprobed}, false, "check that"},
+		"the other host is off":  {changes{noStandby, lose}, false, "start west-1"},
+		"the standby's host off": {changes{lose, func(in *situation.Snapshot) { in.Members[1].Health = forestall.HealthFailed }}, false, "start west-1"},
+		"a unit's hold-down":     {changes{formerUnit}, true, "shop-2 rejoins automatically"},
+		"a unit's host is off":   {changes{formerUnit, lose}, false, "start west-1"},
+	} {
+		in := fixture.Base()
+		for _, change := range c.changes {
+			change(&in)
+		}
+		if p := planLoss(in, hostOf); p.Pending != c.pending || !strings.Contains(p.Remedy, c.remedy) {
+			t.Errorf("%s: %+v, want pending %v and %q", name, p.Protection, c.pending, c.remedy)
+		}
+	}
+}
+
 func TestProtectionMatchesDecisionAfterHostLoss(t *testing.T) {
 	async := func(in *situation.Snapshot) { in.Spec.Postgres.Sync, in.Status.Held = 0, forestall.SyncSet{} }
 	for name, c := range map[string]struct {
