@@ -129,7 +129,7 @@ func TestSemiSynchronousPairIsAdoptedMovedAndReleased(t *testing.T) {
 
 	w = a.acknowledges(a.write(1, 200), 1)
 	b.do((*Driver).Release)
-	a.do((*Driver).Release)
+	a.do((*Driver).Release, func(r *drivers.Ref) { r.Role = forestall.RoleWriter })
 	a.acknowledges(w, 200)
 	b.expect(allRows, a.sql(allRows))
 	if a.expect("SELECT @@sync_binlog", "0"); a.options() != original || Owns(a.ref.Dir) {

@@ -41,6 +41,9 @@ func (s *server) release(ctx context.Context) (res drivers.Result, err error) {
 	}
 	primary := s.r.Writer || s.isPrimary() || s.r.Fenced && s.ref.Role == forestall.RoleWriter
 	role := "\n[mysqld]\nread_only = ON\nevent_scheduler = OFF\n"
+	if ad == nil && !s.r.Fenced { // nothing else repairs a standby's relay log after a crash
+		role += "relay_log_recovery = ON\n"
+	}
 	if primary {
 		role = fmt.Sprintf("\n[mysqld]\nread_only = OFF\nloose_super_read_only = OFF\nevent_scheduler = %s\n", map[bool]string{true: "ON", false: "OFF"}[s.runsEvents()])
 	}

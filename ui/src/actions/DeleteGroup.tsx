@@ -29,7 +29,7 @@ export function DeleteGroup({ id }: { id: string }) {
       <Notice tone={stop ? "bad" : "warn"}>
         {stop
           ? "Each resource is drained, stopped and removed, with the data that Forestall created for it. This cannot be undone."
-          : "The routers stop serving the group's address, which ends the sessions that use it. The group no longer fails over."}
+          : "Nothing is restarted. Databases and active instances are handed to systemd, which starts them after a crash or reboot. The routers stop serving the group's address, which ends the sessions that use it. The group no longer fails over."}
       </Notice>
       <Loaded query={plan}>{({ resources }) => <Resources rows={resources} />}</Loaded>
       <TextInput

@@ -237,7 +237,7 @@ func (m *member) removeEnvironment(ctx context.Context, _ options) error {
 		case !errors.Is(err, forestall.ErrRefused):
 			return ignoreUnknown(err)
 		case m.node != nil:
-			m.warn("environment %s was kept: %v", m.Host, err)
+			m.warn("the environment was kept: %s", strings.TrimSuffix(err.Error(), ": "+forestall.ErrRefused.Error()))
 		}
 		return nil
 	})

@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -123,39 +122,26 @@ func (h *host) hasLogin() bool {
 	return err == nil && h.trusts(login.CACert)
 }
 
-// ask makes one read with the login, through the given servers if there are any.
-func (h *host) ask(ctx context.Context, addresses ...string) error {
-	login, err := h.env.LoadContext()
-	if err != nil {
-		return err
-	}
-	if len(addresses) > 0 {
-		login.Addresses = addresses
-	}
-	c, err := h.env.Dial(login, func(string, error) {})
-	if err != nil {
-		return err
-	}
-	defer c.Close()
-	return h.env.WithTimeout(ctx, func(ctx context.Context) error {
-		_, err := c.ListEnvironments(ctx, &forestallpb.ListEnvironmentsRequest{})
-		return err
-	})
-}
-
-func (h *host) loginWorks(ctx context.Context) bool { return h.ask(ctx) == nil }
-
-// serverWasRemoved reports whether this host's server rejects requests for that reason.
+// serverWasRemoved reports whether this host's server rejects requests for that reason. It uses the server's
+// own certificate, because the removal has revoked the host's login.
 func (h *host) serverWasRemoved(ctx context.Context) bool {
 	if h.server.ID == "" {
 		return false
 	}
-	address := cmp.Or(h.server.Advertise, h.server.Listen)
-	if name, port, err := net.SplitHostPort(address); err == nil && name == "" {
-		address = net.JoinHostPort("127.0.0.1", port)
+	keys := h.serverKeys()
+	c, err := h.env.Dial(client.Context{
+		Addresses: []string{cmp.Or(h.server.Advertise, h.server.Listen)},
+		CACert:    filepath.Join(keys, "ca.crt"), Cert: filepath.Join(keys, "node.crt"), Key: filepath.Join(keys, "node.key"),
+	}, func(string, error) {})
+	if err != nil {
+		return false
 	}
-	err := h.ask(ctx, address)
-	return err != nil && strings.Contains(err.Error(), "this server was removed from the cluster")
+	defer c.Close()
+	err = h.env.WithTimeout(ctx, func(ctx context.Context) error {
+		_, err := c.GetStatus(ctx, &forestallpb.GetStatusRequest{})
+		return err
+	})
+	return err != nil && strings.Contains(err.Error(), "was removed from the cluster")
 }
 
 // tearDown stops Forestall on the host, releases what is left, and moves its files aside.

@@ -164,22 +164,23 @@ func confirmForce(r *report, h *host, start []string) error {
 
 // leaveCluster removes this host from the cluster, or checks that it can do without that.
 func leaveCluster(ctx context.Context, r *report, h *host, o options) error {
+	removed := !h.hasAssignedWork() && h.serverWasRemoved(ctx)
 	if h.hasLogin() {
-		if h.serverWasRemoved(ctx) && !h.hasAssignedWork() && !h.loginWorks(ctx) {
-			return r.env.Confirm("stop Forestall on " + h.name() + ", which was removed from its cluster")
-		}
 		m, err := connect(ctx, r, h.Node, h.server.ID)
 		switch {
 		case err == nil:
 			defer m.close()
 			return m.remove(ctx, o)
-		case !errors.Is(err, forestall.ErrPermissionDenied) && (h.server.ID != "" || h.hasAssignedWork()):
+		case !removed && !errors.Is(err, forestall.ErrPermissionDenied) && (h.server.ID != "" || h.hasAssignedWork()):
 			return cli.WithHint(err, "start a majority of the servers; if the cluster no longer exists, or has removed this host, run forestall leave --force")
 		}
 	}
 	elsewhere := "forestall leave " + h.name()
 	if o.release {
 		return cli.WithHint(cli.Refusal("this host has no valid login, so it cannot release groups"), "run forestall leave --release on a server's host")
+	}
+	if removed {
+		return r.env.Confirm("stop Forestall on " + h.name() + ", which was removed from its cluster")
 	}
 	if h.server.ID != "" || h.hasAssignedWork() {
 		has := format.If(h.server.ID != "", "a server, ")

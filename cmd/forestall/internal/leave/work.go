@@ -1,6 +1,7 @@
 package leave
 
 import (
+	"io"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -144,7 +145,7 @@ func (m *member) drain(ctx context.Context) error {
 
 func (m *member) removeStandbys(ctx context.Context) error {
 	progress := *m.env
-	progress.Out, progress.Output = m.env.Err, "table"
+	progress.Out = io.Discard
 	for {
 		var standby *forestallpb.Resource
 		var started *forestallpb.StartOperationResponse
@@ -168,8 +169,22 @@ func (m *member) removeStandbys(ctx context.Context) error {
 		if err := operation.Attach(ctx, &progress, m.c, started.GetOperation().GetId()); err != nil {
 			return err
 		}
-		m.did("removed standby %s of group %s", standby.GetId(), standby.GetGroup())
+		m.did("removed standby %s of group %s%s", standby.GetId(), standby.GetGroup(), m.outcome(ctx, started.GetOperation().GetId()))
 	}
+}
+
+// outcome returns the agent's message about a removal, which names any files that were kept.
+func (m *member) outcome(ctx context.Context, id string) (text string) {
+	_ = m.env.WithTimeout(ctx, func(ctx context.Context) error { // the removal has succeeded anyway
+		r, err := m.c.GetOperation(ctx, &forestallpb.GetOperationRequest{Id: id})
+		for _, step := range r.GetOperation().GetSteps() {
+			if step.GetMessage() != "" {
+				text = ": " + step.GetMessage()
+			}
+		}
+		return err
+	})
+	return text
 }
 
 // unlist removes the node's units from the specs that list them.
