@@ -56,7 +56,7 @@ deps: tools/node_modules/.stamp ## Install build and test dependencies (non-inte
 	@tools/postgres.sh
 	@tools/unstarted.sh /usr/bin/redis-server:redis-server:redis-server /usr/sbin/haproxy:haproxy:haproxy /usr/bin/prometheus:prometheus:prometheus /usr/sbin/named:bind9:named \
 		/usr/sbin/mariadbd:mariadb-server:mariadb /usr/bin/mariadb-backup:mariadb-backup:mariadb
-	@tools/apt-get.sh /usr/sbin/fence_dummy:fence-agents curl:curl jq:jq pgrep:procps dig:bind9-dnsutils /usr/sbin/snmpd:snmpd openssl:openssl /usr/lib/nagios/plugins/check_tcp:monitoring-plugins-basic
+	@tools/apt-get.sh /usr/sbin/fence_dummy:fence-agents curl:curl jq:jq pgrep:procps dig:bind9-dnsutils /usr/sbin/snmpd:snmpd openssl:openssl /usr/lib/nagios/plugins/check_tcp:monitoring-plugins-basic aiosmtpd:python3-aiosmtpd
 	@tools/apt-get.sh /lib/systemd/systemd:systemd dbus-daemon:dbus ip:iproute2 /usr/sbin/nft:nftables javac:default-jdk-headless spin:spin
 	go mod download
 

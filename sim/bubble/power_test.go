@@ -83,6 +83,10 @@ func TestPowerFencingReplacesWriterThatIgnoresItsLease(t *testing.T) {
 		for _, f := range l.data.Faults() {
 			t.Error(f)
 		}
+		time.Sleep(2 * time.Second)
+		if all := noticesOf(l.Cluster, "power-off"); len(all) != 1 || all[0].GetResult() != "succeeded" || all[0].GetFrom() != "east-1" || all[0].GetOperation() == "" {
+			t.Errorf("notices of the power-off: %v", all)
+		}
 	})
 }
 

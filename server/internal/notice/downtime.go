@@ -80,7 +80,7 @@ func (e ended) describeOutage(n *Notice) {
 	case !exact:
 		n.Downtime = fmt.Sprintf("at least %s; the leader did not observe its start", rounded(d))
 	default:
-		n.setDowntime(d, "about %s", rounded(d))
+		n.setDowntime(d, "about %s from the first sign of the failure", rounded(d))
 	}
 	if lost := e.seen.Service; !lost.Since.IsZero() && began.Sub(lost.Since) > time.Second {
 		n.Downtime += fmt.Sprintf("; some requests had failed for %s before that", rounded(began.Sub(lost.Since)))
