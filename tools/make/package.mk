@@ -27,13 +27,15 @@ test-package = PROGRAMS='server agent forestall' FORMATS='$(2)' tools/package/bu
 test-packages: build ## Install the packages under systemd, run a predicted move, upgrade under load and uninstall (root)
 	@tools/apt-get.sh /lib/systemd/systemd:systemd dbus-daemon:dbus ip:iproute2 rpm:rpm ruby:ruby ansible-playbook:ansible-core
 	@tools/postgres.sh
+	@tools/apt-get.sh /usr/bin/aiosmtpd:python3-aiosmtpd /usr/sbin/nft:nftables curl:curl
+	@tools/unstarted.sh /usr/sbin/nginx:nginx-light:nginx
 	@$(INSTALL_mariadb)
 	$(call test-package,v0.0.1,deb rpm tar)
 	$(call test-package,v0.0.2,deb)
-	go test -tags grpcnotrace,smoke -count=1 -v -timeout 30m ./test/packages
+	go test -tags grpcnotrace,smoke -count=1 -v -timeout 60m ./test/packages
 
 test-packages-short: build ## Form a cluster under systemd from `make install`, and restart its units under load (root)
-	@tools/apt-get.sh /lib/systemd/systemd:systemd dbus-daemon:dbus ip:iproute2
+	@tools/apt-get.sh /lib/systemd/systemd:systemd dbus-daemon:dbus ip:iproute2 /usr/sbin/nft:nftables
 	go test -tags grpcnotrace,smoke -count=1 -v -short ./test/packages
 
 test-monitoring: ## Test against Prometheus, Alertmanager and the OpenTelemetry SDK
