@@ -54,6 +54,10 @@ func (b *builder) service() error {
 		spec.Systemd.Units = append(spec.Systemd.Units, forestall.SystemdUnit{Name: unit, Node: h.Node.ID, Port: port, Standby: !h.Unit.Running})
 	}
 	b.note("%s keeps running on %s.", unit, names(running))
+	if len(running) > 1 {
+		b.note("Clients are spread over all of these hosts, so each must serve the same content. If only one is configured, run forestall group release %s, "+
+			"then systemctl disable --now %s on the others, and repeat this command.", b.ID, unit)
+	}
 	if len(standbys) > 0 {
 		b.note("It stays stopped on %s until it must take over.", names(standbys))
 	}
