@@ -28,6 +28,7 @@ const (
 var hidden = regexp.MustCompile(hookPath + "|" + hookSecret + `|\.[0-9a-f]{32,}@|[#?&]code=`)
 
 const ansibleSpec = `
+schema: forestall.group/v1
 id: shop
 kind: service
 driver: process
@@ -193,6 +194,6 @@ func (s *site) checkSnapshotRemedy(host string) {
 	s.Logf("doctor:\n%s", s.await(host, "forestall doctor", `ok +peers +cluster: 6 passed(?s:.*)ok +receivers`))
 	s.run(host, `forestall doctor | grep -A1 '^warning *snapshots' | sed -n 's/.*run on a server: //p' | sh -e`)
 	s.await(host, "forestall doctor", `ok +snapshots`)
-	s.await(host, `cd /var/backups/forestall; forestall snapshot inspect *.snapshot; stat -c %a . *; tar -df *.keys.tar -C /; tar -tf *.keys.tar`,
+	s.await(host, `cd /var/backups/forestall; forestall snapshot inspect *.snapshot; stat -c %a . *; tar -xOf *.keys.tar etc/forestall/tls/ca.key | cmp - /etc/forestall/tls/ca.key; tar -tf *.keys.tar`,
 		`(?s)shop.*700\n600\n600\n.*server.yaml.*tls/ca.key`)
 }

@@ -182,7 +182,7 @@ type Voter struct {
 
 // Quorum checks that the voters survive the loss of one host or failure domain.
 func (r *Report) Quorum(voters []Voter) {
-	const add = "add servers in other failure domains with forestall-server join, up to 3 or 5"
+	const add = "add servers in other failure domains, up to 3 or 5; to add hosts, run: forestall token create --role host"
 	places, majority := map[string][]string{}, len(voters)/2+1
 	var down, unplaced []string
 	for _, v := range voters {

@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"github.com/forestall/forestall/internal/net/tlsx"
 	"github.com/forestall/forestall/internal/spec/conf"
@@ -81,6 +82,7 @@ func addTree(w *tar.Writer, path string) error {
 		return err
 	}
 	header.Name, header.Size = strings.TrimPrefix(filepath.ToSlash(path), "/"), int64(len(data))
+	header.ModTime = header.ModTime.Truncate(time.Second) // the writer would round it, possibly into the future
 	if err := w.WriteHeader(header); err != nil {
 		return err
 	}
