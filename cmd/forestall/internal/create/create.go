@@ -222,7 +222,12 @@ func (j *job) await(ctx context.Context, c *client.Client, id string) (g *forest
 			failure := render.LastError(r.GetOperations())
 			return "", cli.Refusal(fmt.Sprintf("group %s serves clients, but is not protected: %s\nto fix: %s", id, p.GetReason(), p.GetRemedy()) + format.If(failure != "", "\n"+failure))
 		}
-		return apply.ProtectionProgress(r), nil
+		progress := apply.ProtectionProgress(r)
+		if g.GetOperation() != "" { // a long copy must show its progress, or the wait would end
+			o, _ := c.GetOperation(ctx, &forestallpb.GetOperationRequest{Id: g.GetOperation()})
+			progress += format.If(o.GetWaiting() != "", ": "+o.GetWaiting())
+		}
+		return progress, nil
 	})
 	return g, err
 }

@@ -78,9 +78,15 @@ func afterLoss(in situation.Snapshot, l loss) outcome {
 			o.Protection = takeoverStatus(k, v, o, needsApprovalAfter(in, l))
 		}
 	}
-	unprobed := missed.State != "" && o.Protection == missed && missed.Guard == "observers"
-	if unprobed || o.Guard == guards.NameWrites && k.Can.Sync.Standbys > 0 || o.Guard == "destination-ready" && !o.replaced {
-		o.Protection = whileSettling(situation.New(in), o.Protection)
+	unprobed := missed.Guard == "observers" && o.Protection == missed
+	lacksSync := o.Guard == guards.NameWrites && k.Can.Sync.Standbys > 0 || o.Guard == "synchrony" && k.Floor() > k.Can.Sync.Standbys
+	if lacksSync || unprobed || o.Guard == "destination-ready" && !o.replaced {
+		now := situation.New(in)
+		if lacksSync && len(now.Provisioning) > 0 {
+			o.Pending, o.Remedy = true, "wait for "+string(now.Provisioning[0].ID)+" to become a standby"
+		} else {
+			o.Protection = whileSettling(now, o.Protection)
+		}
 	}
 	return o
 }

@@ -66,6 +66,10 @@ func TestProtectionIsPendingOnlyIfNoOperatorIsNeeded(t *testing.T) {
 		in.Spec.Systemd = &forestall.SystemdSpec{Units: []forestall.SystemdUnit{{Name: "web", Node: "west-1", Port: 80}, {Name: "web", Node: "east-1", Port: 80, Standby: true}}}
 		in.Members[1].Role, in.Members[1].Phase = forestall.RoleNone, forestall.Quarantine
 	}
+	strict := func(in *situation.Snapshot) {
+		*in = fixture.SyncPair()
+		in.Spec.Postgres.SyncPolicy = forestall.StrictSync
+	}
 	type changes = []func(*situation.Snapshot)
 	for name, c := range map[string]struct {
 		changes changes
@@ -79,8 +83,14 @@ func TestProtectionIsPendingOnlyIfNoOperatorIsNeeded(t *testing.T) {
 		"probes never started":   {changes{unprobed}, false, "check that"},
 		"the other host is off":  {changes{noStandby, lose}, false, "start west-1"},
 		"the standby's host off": {changes{lose, func(in *situation.Snapshot) { in.Members[1].Health = forestall.HealthFailed }}, false, "start west-1"},
-		"a unit's hold-down":     {changes{formerUnit}, true, "shop-2 rejoins automatically"},
-		"a unit's host is off":   {changes{formerUnit, lose}, false, "start west-1"},
+		"a strict pair":          {changes{strict}, false, "add a standby"},
+		"a third copy is made": {changes{strict, func(in *situation.Snapshot) {
+			m := fixture.StandbyMember("shop-3", "west")
+			m.Role, m.Phase, in.Spec.Standbys[0].Count = forestall.RoleNone, forestall.Provisioning, 2
+			in.Members = append(in.Members, m)
+		}}, true, "wait for shop-3"},
+		"a unit's hold-down":   {changes{formerUnit}, true, "shop-2 rejoins automatically"},
+		"a unit's host is off": {changes{formerUnit, lose}, false, "start west-1"},
 	} {
 		in := fixture.Base()
 		for _, change := range c.changes {
