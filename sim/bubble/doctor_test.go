@@ -40,7 +40,8 @@ func TestDoctorWarnsUntilChecklistItemsAreDone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _, writer, standby := upWithPair(t, database("db"))
 		wantChecks(t, doctor(t, c.API), "!failed", "ok peers cluster: 12 passed", "ok protection", "ok holds",
-			"warning snapshots cluster: no snapshot", "warning metrics", "warning allow-lists nodes east-1, east-2, west-1 and 1 more: .*programs")
+			"warning snapshots cluster: no snapshot", "warning metrics", "warning allow-lists nodes east-1, east-2, west-1 and 1 more: .*programs",
+			"warning receivers cluster: no receiver")
 
 		from, to := string(writer.Node), string(standby.Node)
 		c.Net.Cut(from, to)
@@ -61,6 +62,10 @@ func TestDoctorWarnsUntilChecklistItemsAreDone(t *testing.T) {
 			t.Fatal(err)
 		}
 		wantChecks(t, doctor(t, c.API), "!warning (peers|holds|snapshots|protection)", "ok snapshots")
+
+		c.On(standby.Node).Crash(true)
+		c.Until(5*time.Minute, "an alert", func() bool { return firing(c, "AgentSilent", to) != "" })
+		wantChecks(t, doctor(t, c.API), "warning alerts .*AgentSilent is firing")
 	})
 }
 

@@ -6,7 +6,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/server/evidence"
 )
 
 func TestTokenWarnsInLastQuarterOfItsLife(t *testing.T) {
@@ -52,5 +55,37 @@ func TestBackupProblems(t *testing.T) {
 		if got := fmt.Sprint(check.report.Results("cluster")); !strings.Contains(got, c.want) {
 			t.Errorf("%+v: got %s, want %q", c, got, c.want)
 		}
+	}
+}
+
+func TestDatabaseNeedsWatchdogsFencingAndDrills(t *testing.T) {
+	store, err := evidence.NewStore(prometheus.NewRegistry())
+	if err != nil {
+		t.Fatal(err)
+	}
+	g := forestall.Group{Spec: forestall.GroupSpec{ID: "db", Driver: "postgres", WriterPolicy: forestall.Single, Postgres: new(forestall.PostgresSpec)}}
+	members := []forestall.Resource{{Node: "a", Role: forestall.RoleWriter}, {Node: "b", Role: forestall.RoleStandby}}
+	run := func(device string) (got string) {
+		for _, r := range members {
+			store.Connected(r.Node, true, time.Now())
+			store.ReportHost(r.Node, forestall.HostReport{Watchdog: forestall.WatchdogCheck{Device: device}})
+		}
+		check := clusterCheck{Service: &Service{Evidence: store}}
+		check.checkDatabaseWatchdog(g, "a")
+		check.checkDatabaseWatchdog(g, "b")
+		check.checkWriterFencing(g, members)
+		check.checkDrills(g, members)
+		for _, r := range check.report.Results("cluster") {
+			got += fmt.Sprintf("%s %s %s; ", r.Status, r.Check, r.Subject)
+		}
+		return got
+	}
+	if got, want := run(""), "warning drills group db; warning fencing group db; warning watchdog nodes a, b; "; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+	g.DrilledAt = time.Now()
+	store.SetFenceLevels("a", "fence_ipmilan", true, "")
+	if got, want := run("/dev/watchdog"), "ok drills cluster; "; got != want {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }

@@ -2,7 +2,6 @@ package monitoring
 
 import (
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
@@ -30,16 +29,17 @@ func (c *clusterCheck) checkFencing(subject string, node forestall.NodeID) {
 	}
 }
 
-// checkWatchdogPresent warns if a node has a database that is fenced by its lease, but no watchdog.
 func (c *clusterCheck) checkWatchdogPresent(state fsm.State, node forestall.NodeID) {
-	if host := c.Evidence.Host(node, time.Now()); host == nil || host.Watchdog.Device != "" {
-		return
-	}
-	if slices.ContainsFunc(state.ResourcesOn(node), func(r forestall.Resource) bool {
+	for _, r := range state.ResourcesOn(node) {
 		g, _ := state.Group(r.Group)
-		can := g.Spec.Capabilities()
-		return g.Spec.Leased() && can.HoldsData && can.Fenceable
-	}) {
+		c.checkDatabaseWatchdog(g, node)
+	}
+}
+
+// checkDatabaseWatchdog warns if g is a database that is fenced by its lease, and node has no watchdog.
+func (c *clusterCheck) checkDatabaseWatchdog(g forestall.Group, node forestall.NodeID) {
+	can, host := g.Spec.Capabilities(), c.Evidence.Host(node, time.Now())
+	if g.Spec.Leased() && can.HoldsData && can.Fenceable && host != nil && host.Watchdog.Device == "" {
 		c.report.Advise("watchdog", "node", string(node), "without a watchdog, a primary keeps writing if all Forestall processes on its host are killed",
 			"set watchdog in /etc/forestall/agent.yaml and restart the guardian (docs/guides/fencing.md); to list the devices, run: ls /dev/watchdog*")
 	}
