@@ -86,7 +86,7 @@ func TestProtectionIsPendingOnlyIfNoOperatorIsNeeded(t *testing.T) {
 		"a strict pair":          {changes{strict}, false, "add a standby"},
 		"a third copy is made": {changes{strict, func(in *situation.Snapshot) {
 			m := fixture.StandbyMember("shop-3", "west")
-			m.Role, m.Phase, in.Spec.Standbys[0].Count = forestall.RoleNone, forestall.Provisioning, 2
+			m.Role, m.Phase, m.Claim, in.Spec.Standbys[0].Count = forestall.RoleNone, forestall.Provisioning, "op", 2
 			in.Members = append(in.Members, m)
 		}}, true, "wait for shop-3"},
 		"a unit's hold-down":   {changes{formerUnit}, true, "shop-2 rejoins automatically"},
