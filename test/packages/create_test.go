@@ -127,7 +127,7 @@ func TestProtectAdoptsPackagedDatabases(t *testing.T) {
 		for _, host := range servers {
 			s.run(host, "install -d -o postgres /run/postgresql /var/{lib,log}/postgresql /etc/postgresql; pg_createcluster 15 main; systemctl daemon-reload; systemctl start postgresql@15-main")
 		}
-		s.run("s2", `cd /; runuser -u postgres -- psql -c "create role app login password 'app'; create table t as select 42; grant all on t to app"`)
+		s.run("s2", `cd /; setpriv --reuid postgres --regid postgres --init-groups psql -c "create role app login password 'app'; create table t as select 42; grant all on t to app"`)
 		s.fails("s2", "forestall protect postgres", "3 servers are running")
 		s.fails("s2", "forestall protect postgres --nodes s2", "add --yes")
 		out, _ := s.try("s1", "forestall protect postgres --nodes s2 2>&1")
@@ -152,6 +152,7 @@ func TestProtectAdoptsPackagedDatabases(t *testing.T) {
 	})
 	t.Run("redis", func(t *testing.T) {
 		s := &site{T: t, repo: s.repo, hosts: s.hosts}
+		s.run("s3", `mkdir /etc/systemd/system/redis-server.service.d; printf '[Service]\nPrivateDevices=no\nPrivateUsers=no\n' > /etc/systemd/system/redis-server.service.d/lab.conf`)
 		s.run("s3", `install -d -o redis /var/{lib,log}/redis; chown -R redis /etc/redis; echo 'requirepass "it is #1"' >> /etc/redis/redis.conf; systemctl enable --now redis-server`)
 		const login = "REDISCLI_AUTH='it is #1' redis-cli "
 		s.run("s3", login+"set n 42")

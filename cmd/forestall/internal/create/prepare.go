@@ -32,7 +32,7 @@ const passwordVariable = "FORESTALL_PASSWORD"
 
 // The scripts are safe to repeat. They stop the start at boot last, so that a failure leaves it intact.
 const (
-	postgresScript = `sql() { runuser -u postgres -- psql -XAtq -v ON_ERROR_STOP=1 -p "$port" -d postgres "$@"; }
+	postgresScript = `sql() { setpriv --reuid postgres --regid postgres --init-groups psql -XAtq -v ON_ERROR_STOP=1 -p "$port" -d postgres "$@"; }
 # Create Forestall's role.
 forestall preflight postgres --sql | sql
 printf '%s\n' '\getenv password FORESTALL_PASSWORD' "SET password_encryption = 'scram-sha-256';" "ALTER ROLE forestall PASSWORD :'password';" | sql
