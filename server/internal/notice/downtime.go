@@ -77,6 +77,12 @@ func (e ended) describeOutage(n *Notice) {
 		n.Downtime = fmt.Sprintf("unknown; the fault began at least %s before the rollback", rounded(d))
 	case e.State != forestall.Succeeded:
 		n.Downtime = fmt.Sprintf("at least %s; it may continue", rounded(d))
+	case e.Escalated:
+		n.Downtime = "unknown, because the failure began during a planned move"
+		if lost := e.seen.Service; !lost.Since.IsZero() {
+			n.Downtime = fmt.Sprintf("some or all requests failed for about %s", rounded(end.Sub(lost.Since)))
+			return
+		}
 	case !exact:
 		n.Downtime = fmt.Sprintf("at least %s; the leader did not observe its start", rounded(d))
 	default:

@@ -95,13 +95,13 @@ func (s Sender) transport(t Target, req *http.Request) (http.RoundTripper, error
 	if s.Transport != nil {
 		return s.Transport, nil
 	}
-	transport := &http.Transport{TLSClientConfig: t.tlsConfig(""), DisableKeepAlives: true, DialContext: netallow.Dialer(net.Dialer{Timeout: timeout})}
+	transport := &http.Transport{TLSClientConfig: t.tlsConfig(""), DisableKeepAlives: true, DialContext: netallow.Dialer(net.Dialer{Timeout: dialTimeout})}
 	proxy, err := http.ProxyFromEnvironment(req)
 	if err != nil || proxy == nil {
 		return transport, err
 	}
 	// The allow list applies to the destination. The proxy is the choice of the server's administrator.
-	transport.Proxy, transport.DialContext = http.ProxyURL(proxy), (&net.Dialer{Timeout: timeout}).DialContext
+	transport.Proxy, transport.DialContext = http.ProxyURL(proxy), (&net.Dialer{Timeout: dialTimeout}).DialContext
 	return transport, netallow.Check(req.Context(), address(req.URL))
 }
 

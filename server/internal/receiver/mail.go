@@ -91,7 +91,7 @@ func sendMail(ctx context.Context, t Target, u *url.URL, m Message) error {
 	if err != nil {
 		return err
 	}
-	conn, err := netallow.Dial(ctx, net.Dialer{}, "tcp", address(u))
+	conn, err := netallow.Dial(ctx, net.Dialer{Timeout: dialTimeout}, "tcp", address(u))
 	if err != nil {
 		return err
 	}

@@ -14,6 +14,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
@@ -270,4 +271,27 @@ func TestHTTPSNeedsATrustedCertificate(t *testing.T) {
 	if f := (Sender{}).Send(t.Context(), normalized(t, Target{URL: s.URL, CA: ca}), alert("x", false)); f != nil {
 		t.Error(f)
 	}
+}
+
+type slowReceiver time.Duration
+
+func (d slowReceiver) RoundTrip(r *http.Request) (*http.Response, error) {
+	select {
+	case <-r.Context().Done():
+		return nil, r.Context().Err()
+	case <-time.After(time.Duration(d)):
+		return &http.Response{StatusCode: http.StatusOK, Body: http.NoBody}, nil
+	}
+}
+
+func TestSlowReceiverAcceptsAMessageButFailsItsTest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, target := Sender{Transport: slowReceiver(time.Minute)}, Target{Kind: Webhook, URL: "http://slow/"}
+		if f := s.Send(t.Context(), target, alert("x", false)); f != nil {
+			t.Errorf("the message would be repeated: %v", f)
+		}
+		if f := s.Send(t.Context(), target, Message{Test: &Test{}}); f == nil {
+			t.Error("a test outlasted its API call")
+		}
+	})
 }

@@ -15,8 +15,14 @@ import (
 	"github.com/forestall/forestall/internal/net/netallow"
 )
 
-// timeout limits one attempt. A test must end within the deadline of its API call.
-const timeout = 8 * time.Second
+const (
+	// timeout limits one attempt. It is long, because a slow receiver may process a message that timed out, and
+	// would get it again and again.
+	timeout = 2 * time.Minute
+	// testTimeout is within the deadline of the test's API call.
+	testTimeout = 15 * time.Second
+	dialTimeout = 10 * time.Second
+)
 
 // Sender delivers messages. The zero value connects to any address.
 type Sender struct {
@@ -48,7 +54,11 @@ func (s Sender) Send(ctx context.Context, t Target, m Message) *Failure {
 	if err != nil {
 		return &Failure{Reason: "the stored URL is invalid"}
 	}
-	ctx, cancel := context.WithTimeout(netallow.With(ctx, netallow.Policy{Connect: s.Allow}), timeout)
+	limit := timeout
+	if m.Test != nil {
+		limit = testTimeout
+	}
+	ctx, cancel := context.WithTimeout(netallow.With(ctx, netallow.Policy{Connect: s.Allow}), limit)
 	defer cancel()
 	switch t.Kind {
 	case Mail:
@@ -62,6 +72,7 @@ func (s Sender) Send(ctx context.Context, t Target, m Message) *Failure {
 	default:
 		err = s.post(ctx, t, u, m, webhookPayload(m))
 	}
+	var network *net.OpError
 	f, described := errors.AsType[*Failure](err)
 	switch {
 	case err == nil:
@@ -70,7 +81,9 @@ func (s Sender) Send(ctx context.Context, t Target, m Message) *Failure {
 	case errors.Is(err, netallow.ErrForbidden):
 		f = &Failure{Reason: "the address is not allowed; add it to allow.connect in the configuration of every server"}
 	case ctx.Err() != nil:
-		f = &Failure{Reason: fmt.Sprintf("no response within %s", timeout)}
+		f = &Failure{Reason: fmt.Sprintf("no response within %s", limit)}
+	case u.Scheme == "https" && errors.As(err, &network) && network.Op == "dial":
+		f = &Failure{Reason: err.Error() + "; if the servers need a proxy, set HTTPS_PROXY in /etc/forestall/server.env"}
 	default:
 		f = &Failure{Reason: err.Error()}
 	}
