@@ -85,7 +85,7 @@ func showCommand(env *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "show GROUP [NAME]", Short: "Print a password", Args: cobra.RangeArgs(1, 2),
 		Long:    "Prints only the value, by default that of the account for applications. It requires the operator role, and is recorded in the audit log.",
-		Example: "  forestall secret show orders\n  PGPASSWORD=$(forestall secret show orders app) psql -h 127.0.0.1 -p 6432 -U app",
+		Example: "  forestall secret show orders\n  forestall secret show orders forestall",
 	}
 	reason := cmd.Flags().String("reason", "", "reason, for the audit log")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
