@@ -29,6 +29,13 @@ func (s *server) release(ctx context.Context) (res drivers.Result, err error) {
 	if ad == nil {
 		err = s.checkProvisioned(ctx)
 	}
+	if err != nil && s.ref.Role == forestall.RoleStandby { // it must not hold up the primary's release
+		if err := s.kill(ctx); err != nil {
+			return res, err
+		}
+		res.Message = "the standby has no complete data, so it gets no unit; its files remain in " + s.dir.String()
+		return res, stateFile.Remove(s.dir, s.passwordPath())
+	}
 	if err == nil && s.r.Writer && s.ref.Role == forestall.RoleStandby { // it was replaced while its host was down
 		s.ref.How = forestall.FenceImmediate
 		err = s.stop(ctx)

@@ -56,7 +56,7 @@ func (s *server) find(ctx context.Context, a owned.Account, target forestall.Ado
 		return adopted{}, err
 	}
 	ad := adopted{Data: found.data, Sockets: found.sockets, Config: configOf(found.args, found.data), Output: logfile.Redirected(found.pid, 2)}
-	ad.Unit = standalone.UnitOf(ctx, found.pid)
+	ad.Unit = cmp.Or(standalone.UnitOf(ctx, found.pid), standalone.DebianUnit(ad.Config))
 	_, err = os.Lstat(filepath.Join(ad.Data, standbySignal))
 	ad.Standby = err == nil
 	field := "postgres.adopt"

@@ -41,6 +41,13 @@ func (d *Driver) Release(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 }
 
 func (s *server) release(ctx context.Context) (message string, err error) {
+	if s.ref.Role == forestall.RoleStandby && s.r.Adopted == nil && (!s.dir.exists() || s.r.Rewinding) { // it must not hold up the primary's release
+		message = "the standby has no complete data, so it gets no unit; its files remain in " + s.dir.String()
+		if err := Stop(ctx, s.dir.String()); err != nil {
+			return "", err
+		}
+		return message, durable.Remove(s.dir.At(string(stateFile)))
+	}
 	if message = "an earlier attempt released the server"; !s.r.Released {
 		if message, err = s.stopManaging(ctx); err != nil {
 			return "", err

@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"strconv"
+	"strings"
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
@@ -71,6 +73,9 @@ func writeReleasedConf(ref drivers.Ref, p resourceDir, r record) error {
 	}
 	r.AgentPassword = ""
 	text, err := configuration(ref, p, r, false)
+	if last, _ := os.ReadFile(p.conf()); err != nil && strings.HasSuffix(string(last), writeBlock) { // a password file is gone
+		text, err = strings.TrimSuffix(string(last), writeBlock), nil
+	}
 	if err != nil {
 		return err
 	}

@@ -18,11 +18,12 @@ import (
 
 var serviceCgroup = lazyregexp.New(`(?m)/([^/\s]+\.service)$`)
 
-// UnitOf returns the unit whose main process is pid, or "".
+// UnitOf returns the unit whose main process is pid, or "". A unit that is still starting has no main
+// process yet, so for a released one it is enough that pid is in it.
 func UnitOf(ctx context.Context, pid int) string {
 	cgroups, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", pid)) // empty if it has exited
 	if m := serviceCgroup.FindSubmatch(cgroups); m != nil {
-		if p, err := show(ctx, string(m[1])); err == nil && p["MainPID"] == strconv.Itoa(pid) {
+		if p, err := show(ctx, string(m[1])); Released(string(m[1])) || err == nil && p["MainPID"] == strconv.Itoa(pid) {
 			return string(m[1])
 		}
 	}

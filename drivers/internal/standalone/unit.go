@@ -17,8 +17,8 @@ const (
 	// releasedHeader starts the files of a release. It is stored on disk and must not change.
 	releasedHeader = "# Written when Forestall released this workload. It needs no part of Forestall.\n"
 	// restartSettings let an operator stop a database with its own tools. The statuses are listed because
-	// Debian's unit for PostgreSQL counts no exit as a failure.
-	restartSettings = "Restart=on-failure\nRestartForceExitStatus=1 SIGKILL SIGABRT SIGSEGV SIGBUS\nRestartSec=2s\n"
+	// Debian's unit for PostgreSQL ignores how the server has exited.
+	restartSettings = "Restart=on-abnormal\nRestartForceExitStatus=1 SIGKILL SIGABRT SIGSEGV SIGBUS\nRestartSec=2s\n"
 )
 
 // dropIn returns the path of the drop-in that a release adds to an existing unit. It sorts after

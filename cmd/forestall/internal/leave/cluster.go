@@ -229,6 +229,9 @@ func (m *member) removeNode(ctx context.Context, o options) error {
 
 // removeEnvironment removes the environment that init or join has named after the host.
 func (m *member) removeEnvironment(ctx context.Context, _ options) error {
+	if m.node == nil && m.server == nil { // the name may be that of an environment only
+		return nil
+	}
 	request := &forestallpb.DeleteEnvironmentRequest{Id: m.Host, RequestId: rand.Text()}
 	return m.persist(ctx, "the environment was not removed", func(ctx context.Context) error {
 		switch _, err := m.c.DeleteEnvironment(ctx, request); {

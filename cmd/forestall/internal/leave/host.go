@@ -19,6 +19,7 @@ import (
 	"github.com/goccy/go-yaml"
 
 	"github.com/forestall/forestall/api/client"
+	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/internal/file/durable"
@@ -138,10 +139,10 @@ func (h *host) serverWasRemoved(ctx context.Context) bool {
 	}
 	defer c.Close()
 	err = h.env.WithTimeout(ctx, func(ctx context.Context) error {
-		_, err := c.GetStatus(ctx, &forestallpb.GetStatusRequest{})
+		_, err := c.GetStatus(ctx, &forestallpb.GetStatusRequest{Consistency: "stale"})
 		return err
 	})
-	return err != nil && strings.Contains(err.Error(), "was removed from the cluster")
+	return errors.Is(err, forestall.ErrNotLeader) // a member answers a stale read even without a leader
 }
 
 // tearDown stops Forestall on the host, releases what is left, and moves its files aside.

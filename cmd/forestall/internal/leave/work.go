@@ -1,11 +1,11 @@
 package leave
 
 import (
-	"io"
 	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 
