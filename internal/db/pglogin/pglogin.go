@@ -105,6 +105,8 @@ func (l Login) Config(name string) (*pgx.ConnConfig, error) {
 	cfg.Password = ""
 	cfg.RuntimeParams = map[string]string{
 		"application_name": name,
+		// pgx requires it for simple queries. The default is the encoding of the database.
+		"client_encoding": "UTF8",
 		// An operator's write freeze must not fail a probe or a promotion.
 		"default_transaction_read_only": "off",
 	}
