@@ -24,13 +24,13 @@
   check_mode: false
   changed_when: false
 
+# The first host does this. With run_once, an unreachable host would end the play despite ignore_unreachable.
 - name: Read the state of the cluster's other hosts
   ansible.builtin.command:
     argv: [sh, -s]
     stdin: "{{ forestall_survey_script }}"
-  loop: "{{ groups[forestall_inventory_group] | reject('in', ansible_play_batch) }}"
+  loop: "{{ groups[forestall_inventory_group] | reject('in', ansible_play_batch) if inventory_hostname == ansible_play_batch[0] else [] }}"
   delegate_to: "{{ item }}"
-  run_once: true
   register: forestall_others
   check_mode: false
   changed_when: false
