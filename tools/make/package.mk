@@ -4,6 +4,9 @@ PREFIX ?= /usr/local
 # The systems for which a release has only the CLI.
 CLI_TARGETS := darwin/amd64 darwin/arm64 windows/amd64
 
+# A failed build of the web UI must not leave a file that looks current, or a package would include it.
+.DELETE_ON_ERROR:
+
 .PHONY: need-ui release-check release package install test-packages test-packages-short test-monitoring test-monitoring-short
 need-ui:
 	@test -n '$(UI)' || { echo 'packages include the web UI; install Node.js 20.19 or newer to build it' >&2; exit 1; }
