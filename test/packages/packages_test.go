@@ -184,27 +184,25 @@ func (s *site) upgrade() {
 	}
 }
 
-// uninstall purges the package from a server and from the primary's host, and checks that
-// a new installation continues with their data.
+// uninstall checks that the primary's host keeps the package. It purges it from a server, and checks
+// that a new installation continues with its data.
 func (s *site) uninstall() {
 	before := s.workloads()
+	s.fails("e1", "dpkg --purge forestall", "primary orders-1 of group orders")
+	s.run("e1", "systemctl is-active forestall-agent")
+
 	s.run("s3", "systemctl stop forestall-server") // so that its data does not change
-	for _, h := range []struct{ host, unit, files string }{
-		{"s3", "forestall-server", "/var/lib/forestall"},
-		{"e1", "forestall-agent", "/var/lib/forestall-agent/{node.json,tls,resources/*/data/PG_VERSION}"},
-	} {
-		files := func() string {
-			return s.run(h.host, "find /etc/forestall %s -type f -printf '%%u %%m ' -exec sha256sum {} ';' | sort", h.files)
-		}
-		kept := files()
-		s.run(h.host, "dpkg --purge forestall; test ! -e /usr/lib/forestall; ! systemctl is-active %s", h.unit)
-		if now := files(); now != kept {
-			s.Errorf("files of %s before the purge:\n%s\nafter:\n%s", h.host, kept, now)
-		}
-		s.install(h.host, "v0.0.2")
-		s.run(h.host, "systemctl enable --now %s", h.unit)
-		s.awaitHealthy(workstation)
+	files := func() string {
+		return s.run("s3", "find /etc/forestall /var/lib/forestall -type f -printf '%%u %%m ' -exec sha256sum {} ';' | sort")
 	}
+	kept := files()
+	s.run("s3", "dpkg --purge forestall; test ! -e /usr/lib/forestall; ! systemctl is-active forestall-server")
+	if now := files(); now != kept {
+		s.Errorf("files of s3 before the purge:\n%s\nafter:\n%s", kept, now)
+	}
+	s.install("s3", "v0.0.2")
+	s.run("s3", "systemctl enable --now forestall-server")
+	s.awaitHealthy(workstation)
 	if after := s.workloads(); after != before {
 		s.Errorf("processes before the purge:\n%s\nafter:\n%s", before, after)
 	}

@@ -1,4 +1,4 @@
-import { Button, Code, NumberInput, Stack, Text } from "@mantine/core";
+import { Button, Code, Stack, Text, TextInput } from "@mantine/core";
 import { useMutation } from "@tanstack/react-query";
 import { useState } from "react";
 import { Action } from "../actions/Action";
@@ -12,9 +12,9 @@ export const AddHosts = () => (
 );
 
 function HostToken() {
-  const [hosts, setHosts] = useState(1);
+  const [hosts, setHosts] = useState("1");
   const create = useMutation({
-    mutationFn: () => call(api.POST("/v1/host-tokens", { body: { hosts, ttl: "3600s" } })),
+    mutationFn: () => call(api.POST("/v1/host-tokens", { body: { hosts: Number(hosts), ttl: "3600s" } })),
   });
   if (create.data)
     return (
@@ -28,13 +28,13 @@ function HostToken() {
     );
   return (
     <Stack>
-      <NumberInput
+      <TextInput
         label="Number of hosts"
+        type="number"
         min={1}
         max={1000}
-        allowDecimal={false}
         value={hosts}
-        onChange={(value) => setHosts(Number(value))}
+        onChange={(event) => setHosts(event.target.value)}
       />
       {create.error && <Notice tone="bad">{create.error.message}</Notice>}
       <Button loading={create.isPending} onClick={() => create.mutate()}>
