@@ -61,7 +61,7 @@ func TestConfigIgnoresPGEnvironmentVariables(t *testing.T) {
 		t.Fatal(err)
 	}
 	if cfg.Host != "localhost" || cfg.User != "o'brien" || cfg.Database != "postgres" || cfg.Password != "" || cfg.TLSConfig != nil || cfg.ConnectTimeout != 2*time.Second ||
-		cfg.ValidateConnect != nil || len(cfg.RuntimeParams) != 2 || cfg.RuntimeParams["application_name"] != "forestall" {
+		cfg.ValidateConnect != nil || len(cfg.RuntimeParams) != 3 || cfg.RuntimeParams["client_encoding"] != "UTF8" || cfg.RuntimeParams["application_name"] != "forestall" {
 		t.Errorf("%+v", cfg)
 	}
 }
