@@ -8,6 +8,8 @@ import (
 	"testing"
 )
 
+const appUnit = "[Service]\nExecStart=/usr/bin/shop serve --listen 0.0.0.0:8002 --data /tmp\nRestart=always\n[Install]\nWantedBy=multi-user.target\n"
+
 // formCluster installs Forestall on the hosts, of which the first three become servers.
 func (s *site) formCluster(hosts ...string) {
 	token := ""
@@ -31,7 +33,7 @@ func newLeavingSite(t *testing.T, hosts ...string) *site {
 	s := newSite(t, hosts...)
 	s.formCluster(hosts...)
 	for _, host := range hosts {
-		s.hosts[host].WriteFile("/etc/systemd/system/app.service", "[Service]\nExecStart=/usr/bin/shop serve --listen 0.0.0.0:8002 --data /tmp\nRestart=always\n[Install]\nWantedBy=multi-user.target\n", 0o644)
+		s.hosts[host].WriteFile("/etc/systemd/system/app.service", appUnit, 0o644)
 		s.run(host, "cp /usr/lib/forestall/bin/shop /usr/bin; systemctl enable app")
 	}
 	s.run("s1", "systemctl start app")
@@ -74,6 +76,7 @@ func TestLeaveOneHostAtATime(t *testing.T) {
 	t.Log(s.run("s3", "forestall leave e1 --yes"), s.run("e1", "forestall leave --yes"))
 	s.purge("e1")
 
+	s.fails("s3", "HOME=/nonexistent forestall leave --yes", "must first remove: a server")
 	s.fails("s1", "forestall leave", "--yes")
 	t.Log(s.run("s1", "forestall leave --yes"))
 	s.await("s1", "forestall leave -o json", `"changed": false`)
@@ -132,4 +135,27 @@ func TestFormerPrimaryStaysStoppedWithoutItsCluster(t *testing.T) {
 	s.fails("s1", "pgrep 'shop|postgres'", "")
 	s.run("s1", "systemctl start postgres-orders-1")
 	s.await("s1", "PGPASSWORD=secret psql -h "+addresses["s1"]+" -p 5433 -U forestall postgres -Atc 'select pg_is_in_recovery()'", "^t$")
+}
+
+// TestLeaveWithAllUnitsActive also hands over a database that was released without its agent.
+func TestLeaveWithAllUnitsActive(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes a minute")
+	}
+	s := newSite(t, "s1", "s2")
+	s.formCluster("s1", "s2")
+	for host := range s.hosts {
+		s.hosts[host].WriteFile("/etc/systemd/system/app.service", appUnit, 0o644)
+		s.run(host, "cp /usr/lib/forestall/bin/shop /usr/bin; systemctl enable --now app")
+		s.await(host, "curl -f localhost:8002/healthz", "")
+	}
+	s.run("s1", "forestall protect app.service --yes")
+	s.applyGroup("s1", "cache", "home: s1\nkind: database\ndriver: redis\nredis: {password_file: secret:forestall, client_password_file: /etc/forestall/password, port: 6381}")
+	s.await("s1", "forestall resource list; ls /var/lib/forestall-agent/specs", `(?s)cache-1 +Active.*cache-1.json`)
+	s.fails("s1", "forestall leave --yes", "forestall group release cache")
+	s.await("s1", "forestall group release cache --as-is --yes", "")
+	t.Log(s.run("s1", "forestall leave --yes"))
+	s.await("s2", "forestall resource list", `^RESOURCE.*\napp-s2-app +Active.*$`)
+	s.run("s1", "forestall init; kill -9 $(pgrep -x redis-server)")
+	s.await("s1", "REDISCLI_AUTH=secret redis-cli -e -p 6381 -h "+addresses["s1"]+" set n 1", "OK")
 }

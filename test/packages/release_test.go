@@ -78,7 +78,7 @@ func TestReleasedWorkloadsSurviveCrashAndReboot(t *testing.T) {
 	adopt := func(data, port string) string {
 		return "kind: database\ndriver: postgres\npostgres: {password_file: /etc/forestall/password, bin_dir: /usr/lib/postgresql/" + version + "/bin, adopt: {node: s2, data_dir: " + data + ", port: " + port + "}}"
 	}
-	s.hosts["s2"].WriteFile("/etc/systemd/system/app.service", "[Service]\nExecStart=/usr/bin/shop serve --listen 0.0.0.0:8002 --data /tmp\nRestart=always\n[Install]\nWantedBy=multi-user.target\n", 0o644)
+	s.hosts["s2"].WriteFile("/etc/systemd/system/app.service", appUnit, 0o644)
 	all := []releasedWorkload{
 		{
 			id: "orders", spec: "kind: database\ndriver: postgres\npostgres: {password_file: /etc/forestall/password, port: 5433}",
@@ -163,6 +163,7 @@ process: {command: [/usr/bin/shop, serve, --listen, "${address}", --data, "${dat
 	s.run("s2", "systemctl stop postgres-orders-1; /usr/lib/postgresql/*/bin/pg_controldata %sorders-1/data | grep 'state: *shut down$'; systemctl start postgres-orders-1", resources)
 	each(func(w releasedWorkload) { s.await("s2", w.write, "^4$") })
 	crash("5")
+	s.await("s2", "systemctl is-active postgresql@"+version+"-main", "^active")
 	s.run("s2", asPostgres+"/usr/lib/postgresql/%s/bin/pg_ctl stop -D /var/lib/postgresql/%[1]s/main; sleep 3; ! systemctl show -P ActiveState postgresql@%[1]s-main | grep '^activ'", version)
 	s.reboot("s2")
 	each(func(w releasedWorkload) { s.await("s2", w.write, "^6$") })

@@ -222,7 +222,7 @@ func (m *member) removeNode(ctx context.Context, o options) error {
 		}
 	}
 	if o.lost {
-		return m.unlist(ctx, m.Host)
+		return m.unlist(ctx, m.Host, anyGroup)
 	}
 	return nil
 }

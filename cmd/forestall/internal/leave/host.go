@@ -142,7 +142,7 @@ func (h *host) serverWasRemoved(ctx context.Context) bool {
 		_, err := c.GetStatus(ctx, &forestallpb.GetStatusRequest{Consistency: "stale"})
 		return err
 	})
-	return errors.Is(err, forestall.ErrNotLeader) // a member answers a stale read even without a leader
+	return errors.Is(err, forestall.ErrPermissionDenied) || errors.Is(err, forestall.ErrNotLeader) // a member answers this even without a leader
 }
 
 // tearDown stops Forestall on the host, releases what is left, and moves its files aside.

@@ -82,8 +82,20 @@ func (m *member) checkDrain(ctx context.Context) error {
 	} else if err != nil {
 		return err
 	}
-	return blocked(plan.GetMove())
+	move := plan.GetMove()
+	move.Groups = slices.DeleteFunc(move.Groups, func(planned *forestallpb.GroupMove) bool {
+		return slices.ContainsFunc(m.groups, func(g *forestallpb.Group) bool { return g.GetSpec().GetId() == planned.GetGroup() && m.needsNoMove(g) })
+	})
+	return blocked(move)
 }
+
+// needsNoMove reports whether g is a group of units that another node already serves.
+func (m *member) needsNoMove(g *forestallpb.Group) bool {
+	return g.GetSpec().GetSystemd() != nil &&
+		slices.ContainsFunc(g.GetResources(), func(r *forestallpb.Resource) bool { return query.IsActive(r) && r.GetNode() != m.node.GetId() })
+}
+
+func anyGroup(*forestallpb.Group) bool { return true }
 
 func blocked(move *forestallpb.EnvironmentMove) error {
 	var lines []string
@@ -105,11 +117,14 @@ func blocked(move *forestallpb.EnvironmentMove) error {
 func (m *member) evacuate(ctx context.Context) error {
 	node := m.node.GetId()
 	if len(m.resourcesOn(node)) == 0 {
-		return m.unlist(ctx, node)
+		return m.unlist(ctx, node, anyGroup)
+	}
+	if err := m.unlist(ctx, node, m.needsNoMove); err != nil {
+		return err
 	}
 	err := m.drain(ctx)
 	if err == nil {
-		err = m.unlist(ctx, node)
+		err = m.unlist(ctx, node, anyGroup)
 	}
 	if err == nil {
 		err = m.removeStandbys(ctx)
@@ -151,8 +166,11 @@ func (m *member) removeStandbys(ctx context.Context) error {
 		var started *forestallpb.StartOperationResponse
 		if err := m.persist(ctx, "a standby was not removed", func(ctx context.Context) error {
 			n, err := m.c.GetNode(ctx, &forestallpb.GetNodeRequest{Id: m.node.GetId()})
-			if standby = nil; err != nil || len(n.GetResources()) == 0 {
+			if err != nil {
 				return err
+			}
+			if m.node, standby = n.GetNode(), nil; len(n.GetResources()) == 0 { // it lists the files that the removals have kept
+				return nil
 			}
 			standby = n.GetResources()[0]
 			g, err := m.c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: standby.GetGroup()})
@@ -169,32 +187,18 @@ func (m *member) removeStandbys(ctx context.Context) error {
 		if err := operation.Attach(ctx, &progress, m.c, started.GetOperation().GetId()); err != nil {
 			return err
 		}
-		m.did("removed standby %s of group %s%s", standby.GetId(), standby.GetGroup(), m.outcome(ctx, started.GetOperation().GetId()))
+		m.did("removed standby %s of group %s", standby.GetId(), standby.GetGroup())
 	}
 }
 
-// outcome returns the agent's message about a removal, which names any files that were kept.
-func (m *member) outcome(ctx context.Context, id string) (text string) {
-	_ = m.env.WithTimeout(ctx, func(ctx context.Context) error { // the removal has succeeded anyway
-		r, err := m.c.GetOperation(ctx, &forestallpb.GetOperationRequest{Id: id})
-		for _, step := range r.GetOperation().GetSteps() {
-			if step.GetMessage() != "" {
-				text = ": " + step.GetMessage()
-			}
-		}
-		return err
-	})
-	return text
-}
-
-// unlist removes the node's units from the specs that list them.
-func (m *member) unlist(ctx context.Context, node string) error {
+// unlist removes the node's units from the specs of the chosen groups.
+func (m *member) unlist(ctx context.Context, node string, chosen func(*forestallpb.Group) bool) error {
 	return m.persist(ctx, "a spec still lists the node", func(ctx context.Context) error {
 		if err := m.loadGroups(ctx); err != nil {
 			return err
 		}
 		for _, listed := range m.groups {
-			if !slices.ContainsFunc(listed.GetSpec().GetSystemd().GetUnits(), func(u *forestallpb.SystemdUnit) bool { return u.GetNode() == node }) {
+			if !chosen(listed) || !slices.ContainsFunc(listed.GetSpec().GetSystemd().GetUnits(), func(u *forestallpb.SystemdUnit) bool { return u.GetNode() == node }) {
 				continue
 			}
 			r, err := m.c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: listed.GetSpec().GetId()})
