@@ -120,6 +120,7 @@ var table = []layer{
 	{packages: "internal/host/hardware internal/net/heartbeat internal/series/forecastwire", may: client + "scoring/*", third: anyone, why: "runs models on the host, or encodes their results"},
 	{packages: "internal/net/historyrelay", may: client, third: anyone, why: "asks agents for a history, for servers and agents alike"},
 	{packages: "internal/spec/* internal/db/*", may: shared, third: anyone, why: "reads specs or databases into the shared types"},
+	{packages: "internal/install/diagnose", may: shared, third: anyone, why: "checks hosts and specs, for the CLI and the leader alike"},
 	{packages: "internal/...", may: "internal/...", third: anyone, why: "leaf packages have no domain dependencies, so any package may use them"},
 }
 
