@@ -7,7 +7,7 @@ export const desktop = { width: 1360, height: 900 };
 export const phone = { width: 390, height: 800 };
 
 const sections = {
-  Changes: ["Operations", "Rollouts", "Events"],
+  Changes: ["Operations", "Rollouts", "Events", "Notifications"],
   Predictions: ["Forecast", "Models"],
   Infrastructure: ["Nodes", "Environments", "Datacenters", "Cost"],
 };

@@ -8,6 +8,7 @@ import { desktop, phone, startJourney } from "./browser.js";
 import { bin, run, startCluster, until } from "./cluster.js";
 import { browseFleet } from "./fleet.js";
 import { reviewMySQLGroup } from "./mysql.js";
+import { manageReceivers } from "./notifications.js";
 import { browseManyGroups } from "./overview.js";
 import { freeAddress, reserve } from "./ports.js";
 import { scaleAndStopService } from "./service.js";
@@ -307,6 +308,8 @@ test("web UI against a real cluster", async (t) => {
   await step("a service is scaled, stopped and started, and an edit keeps it stopped", () =>
     scaleAndStopService({ ...ui, page }),
   );
+
+  await step("a receiver is added, tested and removed", () => manageReceivers(ui, cluster));
 
   await step("every page renders at both widths, and in the dark theme", async () => {
     for (const name of ["Overview", "Operations", "Rollouts", "Nodes", "Models", "Events"]) {
