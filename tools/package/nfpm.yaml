@@ -13,12 +13,12 @@ description: |-
 contents:
   - {src: "${STAGE}/usr", dst: /usr, type: tree, expand: true}
   - {dst: /etc/forestall, type: dir, file_info: {mode: 0755}}
-  - {src: tools/package/needrestart.conf, dst: /etc/needrestart/conf.d/forestall.conf, type: config, packager: deb}
+  - {src: tools/package/needrestart.conf, dst: /etc/needrestart/conf.d/forestall.conf, type: config, packager: deb, file_info: {mode: 0644}}
 scripts:
   postinstall: tools/package/postinstall.sh
   preremove: tools/package/preremove.sh
   postremove: tools/package/postremove.sh
-deb: {compression: zstd}
+deb: {compression: gzip} # dpkg before Debian 12 cannot read zstd
 rpm: {compression: zstd, buildhost: localhost}
 overrides:
   deb: {depends: [passwd, procps]}
