@@ -95,7 +95,7 @@ func (db *secretDatabase) test(t *testing.T) {
 		db.options += ", server: " + db.program
 	}
 	if _, err := os.Stat(db.program); err != nil {
-		need.Missing(t, db.program+" is not installed")
+		need.Missing(t, "%s", db.program+" is not installed")
 	}
 	dir, group := tempDir(t), db.driver
 	if err := os.Chmod(dir, 0o711); err != nil { // the database's user must traverse it
