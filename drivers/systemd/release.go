@@ -54,7 +54,7 @@ func (d *Driver) leaveToSystemd(ctx context.Context, ref drivers.Ref, r record) 
 		where = fmt.Sprintf("at %s, %s", r.Address(ref.Host), where)
 	}
 	switch {
-	case u.text("LoadState") != "loaded", ref.Role == forestall.RoleNone:
+	case u.text("LoadState") != "loaded", ref.Role == forestall.RoleNone && u.active(): // a stopped one may be a fenced primary
 		return "the unit is left to systemd", d.removeGate(ctx, r)
 	case active && !ref.Spec.Stopped():
 		note, err := d.enable(ctx, r, u)

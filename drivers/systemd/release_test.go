@@ -1,6 +1,7 @@
 package systemd
 
 import (
+	"cmp"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers/conformance"
+	"github.com/forestall/forestall/drivers/owned"
 )
 
 func TestStandbyThatLosesItsGateDoesNotStartAtBoot(t *testing.T) {
@@ -17,14 +19,19 @@ func TestStandbyThatLosesItsGateDoesNotStartAtBoot(t *testing.T) {
 	}
 	check(t, os.WriteFile(filepath.Join(unitDir, "stack.target"), []byte("[Unit]\nWants=wanted.service\n[Install]\nWantedBy=multi-user.target\n"), 0o644))
 	systemctl(t, "enable", "stack.target")
-	for _, name := range []string{"released", "removed", "wanted"} {
+	for _, name := range []string{"released", "removed", "unlisted", "wanted"} {
 		d, ref := newDriver(t), install(t, name, forestall.Single, "[Install]\nWantedBy=multi-user.target")
 		systemctl(t, "enable", name)
 		ref.Tier, ref.Role = forestall.Warm, forestall.RoleStandby
 		_, err := d.Provision(t.Context(), ref)
 		check(t, err)
 		leave := d.Release
-		if name == "removed" {
+		if name == "unlisted" { // a fenced primary that the spec no longer lists
+			r, err := stateFile.Read(owned.PlaceOf(ref.Dir))
+			check(t, cmp.Or(err, stateFile.Edit(owned.PlaceOf(ref.Dir), &r, func(r *record) { r.Warm = false })))
+			ref.Spec.Systemd.Units = ref.Spec.Systemd.Units[1:]
+		}
+		if name == "removed" || name == "unlisted" {
 			leave = d.Deprovision
 		}
 		res, err := leave(t.Context(), ref)

@@ -122,12 +122,16 @@ func (m *member) evacuate(ctx context.Context) error {
 	if err := m.unlist(ctx, node, m.needsNoMove); err != nil {
 		return err
 	}
+	// Automation may begin to remove those units, and would wait for the end of the drain's maintenance.
+	if err := m.removeStandbys(ctx, m.needsNoMove); err != nil {
+		return err
+	}
 	err := m.drain(ctx)
 	if err == nil {
 		err = m.unlist(ctx, node, anyGroup)
 	}
 	if err == nil {
-		err = m.removeStandbys(ctx)
+		err = m.removeStandbys(ctx, anyGroup)
 	}
 	if err != nil {
 		m.warn("node %s may still be in maintenance; repeat this command, or keep the host: forestall maintenance off node %[1]s", node)
@@ -158,7 +162,8 @@ func (m *member) drain(ctx context.Context) error {
 	return environment.MoveError(move)
 }
 
-func (m *member) removeStandbys(ctx context.Context) error {
+// removeStandbys removes the node's resources of the chosen groups.
+func (m *member) removeStandbys(ctx context.Context, chosen func(*forestallpb.Group) bool) error {
 	progress := *m.env
 	progress.Out = io.Discard
 	for {
@@ -169,13 +174,21 @@ func (m *member) removeStandbys(ctx context.Context) error {
 			if err != nil {
 				return err
 			}
-			if m.node, standby = n.GetNode(), nil; len(n.GetResources()) == 0 { // it lists the files that the removals have kept
-				return nil
+			m.node, standby = n.GetNode(), nil // it lists the files that the removals have kept
+			for _, r := range n.GetResources() {
+				g, err := m.c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: r.GetGroup()})
+				switch {
+				case err != nil:
+					return err
+				case !chosen(g.GetGroup()):
+				case g.GetGroup().GetOperation() != "":
+					return fmt.Errorf("operation %s of group %s is running: %w", g.GetGroup().GetOperation(), r.GetGroup(), forestall.ErrBusy)
+				default:
+					standby = r
+				}
 			}
-			standby = n.GetResources()[0]
-			g, err := m.c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: standby.GetGroup()})
-			if id := g.GetGroup().GetOperation(); err == nil && id != "" {
-				return fmt.Errorf("operation %s of group %s is running: %w", id, standby.GetGroup(), forestall.ErrBusy)
+			if standby == nil {
+				return nil
 			}
 			started, err = m.c.StartOperation(ctx, &forestallpb.StartOperationRequest{
 				Group: standby.GetGroup(), Kind: string(forestall.Deprovision), Destination: standby.GetId(), Reason: reason, RequestId: rand.Text(),
