@@ -1,4 +1,4 @@
-import { Button, Checkbox, Group, NativeSelect, PasswordInput, Stack, Text, Textarea, TextInput } from "@mantine/core";
+import { Button, Checkbox, Group, NativeSelect, Stack, Text, Textarea, TextInput } from "@mantine/core";
 import { useMutation, useQuery } from "@tanstack/react-query";
 import { useState, type ChangeEvent } from "react";
 import { Action, Confirm } from "../actions/Action";
@@ -121,7 +121,8 @@ function AddReceiver() {
       />
       <NativeSelect label="Kind" data={kinds} {...field("kind")} />
       <TextInput label="Name" placeholder="its kind" {...field("name")} />
-      <PasswordInput
+      <TextInput
+        type="password"
         label="Secret"
         description="The routing key for PagerDuty, the password for mail, or the signing key of a webhook."
         autoComplete="new-password"
