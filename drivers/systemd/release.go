@@ -76,13 +76,26 @@ func (d *Driver) enable(ctx context.Context, r record, u unit) (note string, err
 	if installable, _, err := conn.EnableUnitFilesContext(ctx, append([]string{r.Unit}, r.Sockets...), false, false); (err != nil || !installable) && len(u.dependents()) == 0 {
 		note = "it cannot be enabled; to start it at boot, run systemctl add-wants multi-user.target " + r.Unit
 	}
-	if u.text("Restart") == "no" {
-		note += "; set Restart= in the unit to restart it after a crash"
+	if u.text("Restart") == "no" { // until now, Forestall has restarted it
+		if err := r.restartOnFailure(); err != nil {
+			return "", err
+		}
+		note += "; " + r.restartDropIn() + " restarts it after a crash"
 	}
 	if err := cmp.Or(d.removeGate(ctx, r), d.systemd.reload(ctx)); err != nil || !u.stopped() {
 		return note, err
 	}
 	return note + "; it was stopped, and is being started", cmp.Or(d.systemd.startSockets(ctx, r), d.systemd.start(ctx, u))
+}
+
+func (r record) restartDropIn() string { return filepath.Join(unitDir, r.Unit+".d", "zz-restart.conf") }
+
+func (r record) restartOnFailure() error {
+	if err := os.MkdirAll(filepath.Dir(r.restartDropIn()), 0o755); err != nil {
+		return err
+	}
+	const text = "# Written when Forestall released this unit. It needs no part of Forestall.\n[Service]\nRestart=on-failure\nRestartSec=2s\n"
+	return durable.WriteFile(r.restartDropIn(), []byte(text), 0o644)
 }
 
 func (r record) standbyBlock() string { return filepath.Join(unitDir, r.Unit+".d", "zz-standby.conf") }

@@ -27,7 +27,7 @@ import (
 const bridge = "192.168.56.1"
 
 // TestInstallationGuide runs the commands of docs/guides/install.md on three hosts, with the loss
-// of the primary's host before the uninstall, and a reboot after it.
+// of the primary's host before the uninstall, and a crash and a reboot after it.
 func TestInstallationGuide(t *testing.T) {
 	if testing.Short() {
 		t.Skip("needs the packages")
@@ -105,7 +105,11 @@ func TestInstallationGuide(t *testing.T) {
 	}
 	serving()
 	for _, host := range servers {
-		s.run(host, "test ! -e /usr/lib/forestall; ! pgrep -a '^forestall'")
+		s.run(host, `test ! -e /usr/lib/forestall; test -z "$(pgrep ^forestall)"
+			for unit in $(systemctl list-units --plain --no-legend --state=running nginx.service 'postgres-*' | cut -d ' ' -f 1); do systemctl kill --signal=KILL $unit; done`)
+	}
+	serving()
+	for _, host := range servers {
 		s.reboot(host)
 	}
 	serving()
