@@ -21,6 +21,9 @@ import (
 // Fence implements drivers.Driver. A graceful fence of a primary first blocks writes, and returns the final
 // position. If a switchover cannot do that, Fence fails and leaves the primary writable.
 func (d *Driver) Fence(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
+	if err := stateFile.CheckFence(ref); err != nil {
+		return drivers.Result{}, err
+	}
 	return d.task(ctx, "fence", ref, func(s *server, ctx context.Context) (res drivers.Result, err error) {
 		began := time.Now()
 		if err := s.stop(ctx); err != nil {

@@ -95,10 +95,21 @@ func (Book[R, P]) read(path string) (r R, content []byte, err error) {
 // server. Call it before Admit: once there is a state file, the rollback of the failed task would
 // stop that server and delete its configuration.
 func (b Book[R, P]) CheckUnused(p Place) error {
-	if _, err := os.Lstat(p.Data()); err == nil && !b.In(p) {
-		return fmt.Errorf("%s belongs to a server that Forestall does not manage, and was left unchanged; the next attempt uses another directory: %w", p.Data(), forestall.ErrRefused)
+	for _, path := range []string{p.Data(), p.Conf()} { // a released server may keep its data elsewhere
+		if _, err := os.Lstat(path); err == nil && !b.In(p) {
+			return fmt.Errorf("%s belongs to a server that Forestall does not manage, and was left unchanged; the next attempt uses another directory: %w", path, forestall.ErrRefused)
+		}
 	}
 	return nil
+}
+
+// CheckFence rejects the fence that rolls back a Provision which CheckUnused has rejected. It would stop
+// the unmanaged server and claim its directory. An active resource is fenced even if its state file is lost.
+func (b Book[R, P]) CheckFence(ref drivers.Ref) error {
+	if ref.Role != forestall.RoleStandby {
+		return nil
+	}
+	return ref.Wrap("fence", b.CheckUnused(PlaceOf(ref.Dir)))
 }
 
 // Admit accepts a task and durably stores its epoch. It fails without changing

@@ -286,6 +286,9 @@ func (s *server) restart(ctx context.Context) (drivers.Result, error) {
 // down cleanly. After an immediate fence, the driver briefly serves the primary's WAL
 // to the standby that replaces it.
 func (d *Driver) Fence(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
+	if err := stateFile.CheckFence(ref); err != nil {
+		return drivers.Result{}, err
+	}
 	s, err := d.admit(ref)
 	began := time.Now()
 	handoff := s.ref.How == forestall.FenceImmediate && (s.r.Writer || s.r.Fenced)

@@ -292,6 +292,9 @@ func (d *Driver) Drain(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 // Fence implements drivers.Driver. It sends SIGTERM, waits for up to
 // process.stop_grace, and then sends SIGKILL until no process of the instance is left.
 func (d *Driver) Fence(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
+	if err := stateFile.CheckFence(ref); err != nil && released(ref.Dir) {
+		return drivers.Result{}, err
+	}
 	began, resumes := time.Now(), ref.Restarting && ref.Role != forestall.RoleStandby
 	r, err := change(ctx, ref, func(r *record) error { r.Serving = r.Serving && resumes; return nil })
 	if err == nil {

@@ -338,6 +338,9 @@ func (d *Driver) Drain(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 // Fence implements drivers.Driver. The result has a final position only if a primary
 // completed a graceful shutdown.
 func (d *Driver) Fence(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
+	if err := stateFile.CheckFence(ref); err != nil {
+		return drivers.Result{}, err
+	}
 	r, err := stateFile.Admit(ref)
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("fence", err)
