@@ -52,7 +52,7 @@ func (d *Driver) checkLink(ctx context.Context, ref drivers.Ref, p resourceDir, 
 	l.lag = forestall.Bytes(max(from.offset, s.offset) - s.offset)
 	switch {
 	case !from.admitted(s) && !s.syncing && !s.loading:
-		if err = measure(); err == nil {
+		if err = measure(); err == nil && !beingReleased(p) {
 			l.fault = from.readmit(ctx, ref, c, s, own)
 		}
 		return l, err
@@ -65,6 +65,12 @@ func (d *Driver) checkLink(ctx context.Context, ref drivers.Ref, p resourceDir, 
 	}
 	l.fault = d.checkSyncRestarts(remote, p, from, s)
 	return l, err
+}
+
+// beingReleased reads the state file again, because a release may have begun or ended during a status check.
+func beingReleased(p resourceDir) bool {
+	r, err := stateFile.Read(p.Place)
+	return err == nil && (r.Released || !stateFile.In(p.Place))
 }
 
 // syncAttempts tracks the full synchronizations of a source since the replica last streamed.

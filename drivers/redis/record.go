@@ -51,6 +51,8 @@ type record struct {
 	// Saved is the position after a memory-only primary's last write, if it saved a
 	// snapshot with that write before it stopped.
 	Saved forestall.Position `json:"saved,omitzero"`
+	// Released is set when a release begins. The replica then keeps a login that survives a restart of its source.
+	Released bool `json:"released,omitempty"`
 	// Server is the program that was last started.
 	Server string `json:"server,omitempty"`
 	// Started holds the directives of the last start, once a reload has rewritten redis.conf.

@@ -211,6 +211,11 @@ func TestReleaseLeavesPrimaryRunningAndWritable(t *testing.T) {
 	if _, err := b.Try(t, (*Driver).Provision, writer); !errors.Is(err, forestall.ErrRefused) {
 		t.Errorf("a released server was provisioned again: %v", err)
 	}
+	rollback := writer
+	rollback.Role = forestall.RoleStandby
+	if _, err := b.Try(t, (*Driver).Fence, rollback); !errors.Is(err, forestall.ErrRefused) {
+		t.Fatalf("the rollback of that attempt fenced the released server: %v", err)
+	}
 	if res, _ := b.Try(t, (*Driver).Deprovision, writer); res.Empty {
 		t.Error("the rollback of that attempt stopped the released server")
 	}
@@ -226,6 +231,35 @@ func TestReleaseLeavesPrimaryRunningAndWritable(t *testing.T) {
 	if got, err := app(t, at.Address, "GET", "k"); err != nil || got != "wx" {
 		t.Errorf("its data: %v, %v", got, err)
 	}
+}
+
+func TestReleasedReplicaReconnectsAfterPrimaryRestart(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	writer, standby, at := b.pair(t)
+	stored, err := stateFile.Read(dirOf(standby.Dir).Place)
+	if err != nil {
+		t.Fatal(err)
+	}
+	replica := stored.Address(standby.Host)
+	for _, ref := range []drivers.Ref{standby, writer} {
+		t.Cleanup(func() { // restore the state file, so that the fixture can remove the released server
+			var r record
+			if err := r.change(dirOf(ref.Dir), func(r *record) { r.Resource, r.Group, r.OwnData = ref.Resource, ref.Group, true }); err != nil {
+				t.Error(err)
+			}
+		})
+		ref.LetGo = func(context.Context) error { b.Observe(t, ref); return nil } // status checks continue during a release
+		b.Do(t, (*Driver).Release, ref)
+	}
+	crash(t, writer)
+	cmd := exec.Command(program, dirOf(writer.Dir).conf())
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	go cmd.Wait()
+	conformance.Until(t, "the primary accepts writes", func() bool { _, err := app(t, at.Address, "SET", "k", "v"); return err == nil })
+	conformance.Until(t, "the replica has the write", func() bool { got, _ := app(t, replica, "GET", "k"); return got == "v" })
 }
 
 func TestExternallyStartedPrimaryRejectsWrites(t *testing.T) {

@@ -43,6 +43,9 @@ func (d *Driver) release(ctx context.Context, ref drivers.Ref, p resourceDir, r 
 	}
 	linked := false
 	if r.Source != "" {
+		if err := stateFile.Edit(p.Place, new(r), func(r *record) { r.Released = true }); err != nil {
+			return "", err
+		}
 		linked, _ = releaseLogin(ctx, ref, p) // a stopped or unresponsive server must not block a release
 	}
 	if r.Adopted != nil {
