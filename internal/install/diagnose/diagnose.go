@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"maps"
 	"net"
+	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -69,7 +70,7 @@ func (r *Report) Results(scope string) []Result {
 	out := slices.SortedFunc(slices.Values(r.problems), func(a, b Result) int {
 		return cmp.Or(cmp.Compare(a.Status, b.Status), cmp.Compare(a.Check, b.Check), cmp.Compare(a.Subject, b.Subject), cmp.Compare(a.Detail, b.Detail))
 	})
-	out = append(out, r.summarize()...)
+	out = append(slices.Compact(out), r.summarize()...)
 	slices.SortStableFunc(out, func(a, b Result) int { return cmp.Or(cmp.Compare(a.Status, b.Status), cmp.Compare(a.Check, b.Check)) })
 	for _, check := range slices.Sorted(maps.Keys(r.passed)) {
 		out = append(out, Result{Check: check, Status: OK, Subject: scope, Detail: fmt.Sprintf("%d passed", r.passed[check])})
@@ -121,6 +122,25 @@ func (r *Report) Port(ctx context.Context, subject, purpose, address, from strin
 	}
 	r.Problem(Failed, "ports", subject, fmt.Sprintf("%s cannot reach the %s port: %v", from, purpose, err), remedy)
 	return false
+}
+
+// ExcuseFormerServers turns the failure to reach a configured server into a warning if its address is not among
+// those of the members. It compares only IP addresses, because a name may refer to any member.
+func (r *Report) ExcuseFormerServers(members []string) {
+	isName := func(address string) bool { _, err := netip.ParseAddrPort(address); return err != nil }
+	if len(members) == 0 || slices.ContainsFunc(members, isName) {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for i, p := range r.problems {
+		if address, ok := strings.CutPrefix(p.Subject, "server "); ok && p.Check == "ports" && !isName(address) && !slices.Contains(members, address) {
+			r.problems[i] = Result{
+				p.Check, Warning, p.Subject, "is unreachable, and the cluster has no server at this address",
+				"replace it in /etc/forestall/*.yaml and ~/.config/forestall/config.yaml with: " + strings.Join(members, ", "),
+			}
+		}
+	}
 }
 
 const syncClock = "synchronize the clock, for example with: timedatectl set-ntp true"

@@ -1,8 +1,11 @@
 package diagnose
 
 import (
+	"context"
 	"fmt"
+	"net"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 )
@@ -64,5 +67,20 @@ func TestClocksAndCertificates(t *testing.T) {
 				t.Errorf("case %d: got %q, want %q", i, got, want)
 			}
 		}
+	}
+}
+
+func TestRemovedServerIsOnlyAWarning(t *testing.T) {
+	r := Report{Dial: func(context.Context, string, string) (net.Conn, error) { return nil, syscall.ECONNREFUSED }}
+	for _, address := range []string{"192.0.2.1:7400", "192.0.2.1:7400", "192.0.2.2:7400", "s3:7400"} {
+		r.Port(t.Context(), "server "+address, "API", address, ThisHost)
+	}
+	r.ExcuseFormerServers([]string{"192.0.2.2:7400", "192.0.2.3:7400"})
+	const want = `failed server 192.0.2.2:7400: this host cannot reach the API port: connection refused
+failed server s3:7400: this host cannot reach the API port: connection refused
+warning server 192.0.2.1:7400: is unreachable, and the cluster has no server at this address
+`
+	if got := problems(t, &r); got != want {
+		t.Errorf("got:\n%swant:\n%s", got, want)
 	}
 }

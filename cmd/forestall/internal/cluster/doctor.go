@@ -74,6 +74,11 @@ func checkCluster(ctx context.Context, env *cli.Env, login client.Context, local
 		if err != nil {
 			return err
 		}
+		var members []string
+		for _, s := range status.GetServers() {
+			members = append(members, s.GetAddress())
+		}
+		local.ExcuseFormerServers(members)
 		at := status.GetAt().AsTime()
 		local.Clock(diagnose.ThisHost, "server "+status.GetServer(), max(0, asked.Sub(at), time.Until(at)))
 		r, err := c.Monitoring.ListChecks(ctx, &forestallpb.ListChecksRequest{})
