@@ -222,6 +222,7 @@ func (s *server) handOver(ctx context.Context) (string, error) {
 	service := standalone.Service{
 		Ref: s.ref, Role: standalone.Standby, Address: s.r.Address(s.ref.Host), Data: s.dir.Data(), Members: s.dir.members,
 		Command: []string{filepath.Join(s.ref.Spec.Postgres.BinDir, "postgres"), "-D", s.dir.Data()}, Account: a, StopSignal: "INT",
+		Settings: []string{`ExecReload=/bin/sh -c 'kill -s HUP "$$MAINPID"'`},
 	}
 	if ad := s.r.Adopted; ad != nil {
 		service.Data, service.SocketDir, service.Unit = ad.Data, ad.Sockets, cmp.Or(ad.Unit, standalone.DebianUnit(ad.Config))

@@ -43,6 +43,7 @@ driver: postgres
 home: s1
 postgres: {password_file: /etc/forestall/password, port: 5433, sync: 1, sync_policy: degrade_after 5s}
 listen: {address: "127.0.0.1:6432", protocol: postgres}
+hosts: {names: [s1, s2]}
 standbys: [{environment: s2, when: {always: true}}]`)
 	for _, id := range []string{"app", "orders"} {
 		s.await("s1", "forestall group describe "+id, `protection +protected`)
@@ -111,7 +112,7 @@ func TestFormerPrimaryStaysStoppedWithoutItsCluster(t *testing.T) {
 	s.await("s2", "curl -f s2:8002/healthz", "")
 	s.fails("s2", "forestall leave --release --yes", "forestall leave s1 --lost")
 	t.Log(s.await("s2", "forestall leave s1 --lost --yes", ""))
-	s.await("s2", "forestall leave s1 --lost --yes", "^unchanged")
+	s.await("s2", "forestall leave s1 --lost --yes", "(?m)^unchanged")
 
 	// The cluster ends without a release, so the primary is stopped when its lease expires.
 	t.Log(s.run("s3", "forestall leave --force --yes"))
@@ -158,4 +159,42 @@ func TestLeaveWithAllUnitsActive(t *testing.T) {
 	s.await("s2", "forestall resource list", `^RESOURCE.*\napp-s2-app +Active.*$`)
 	s.run("s1", "forestall init; kill -9 $(pgrep -x redis-server)")
 	s.await("s1", "REDISCLI_AUTH=secret redis-cli -e -p 6381 -h "+addresses["s1"]+" set n 1", "OK")
+}
+
+// TestLeaveReplacesCopies removes the primary's host, loses the new standby's, and removes the last spare one.
+func TestLeaveReplacesCopies(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes minutes")
+	}
+	s := newSite(t, "s1", "s2", "s3", "e1")
+	s.formCluster("s1", "s2", "s3", "e1")
+	s.applyGroup("s1", "orders", `kind: database
+driver: postgres
+home: e1
+postgres: {password_file: /etc/forestall/password, port: 5433, sync: 1, sync_policy: degrade_after 5s}
+standbys: [{environment: s1, when: {always: true}}]`)
+	const describe, protected = "forestall group describe orders", `protection +protected`
+	s.await("s3", describe, protected)
+	s.await("s3", writeOrders("e1"), "^1$")
+
+	// A clone has the node name of its original, but another address.
+	s.fails("s3", "sed -i.own 's/^node:.*/node: e1/' /etc/forestall/agent.yaml; forestall leave --yes", "clone")
+	s.run("s3", "mv /etc/forestall/agent.yaml{.own,}")
+
+	t.Log(s.run("s3", "forestall leave e1 --yes"))
+	s.fails("s3", "forestall environment list | grep e1", "")
+	s.await("s3", describe, protected)
+
+	// The lost host returns with a standby's data, which must not take the port at the next boot.
+	s.powerOff("s2")
+	s.await("s3", "forestall leave s2 --lost --yes", "")
+	s.await("s3", "forestall resource list", `Standby.* s3 `)
+	s.powerOn("s2")
+	t.Log(s.run("s2", "forestall leave --force --yes"))
+	s.fails("s2", "systemctl is-enabled postgres-orders-3", "disabled")
+	s.await("s3", writeOrders("s1"), "^2$")
+
+	if out := s.run("s1", "forestall leave s3 --yes"); !strings.Contains(out, "forestall join TOKEN --environment s3") {
+		t.Errorf("no warning that the group has no standby:\n%s", out)
+	}
 }

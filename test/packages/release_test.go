@@ -160,7 +160,7 @@ process: {command: [/usr/bin/shop, serve, --listen, "${address}", --data, "${dat
 
 	t.Log(s.run("s2", "forestall leave --yes; rm /etc/forestall/{password,clients,env}"))
 	s.purge("s2")
-	s.run("s2", "systemctl stop postgres-orders-1; /usr/lib/postgresql/*/bin/pg_controldata %sorders-1/data | grep 'state: *shut down$'; systemctl start postgres-orders-1", resources)
+	s.run("s2", "systemctl reload postgres-orders-1; systemctl stop postgres-orders-1; /usr/lib/postgresql/*/bin/pg_controldata %sorders-1/data | grep 'state: *shut down$'; systemctl start postgres-orders-1", resources)
 	each(func(w releasedWorkload) { s.await("s2", w.write, "^4$") })
 	crash("5")
 	s.await("s2", "systemctl is-active postgresql@"+version+"-main", "^active")
@@ -204,4 +204,32 @@ func TestReleasedStandbysReplicateAfterPowerLoss(t *testing.T) {
 	s.await("s1", redis+addresses["s1"]+" set n 7", "OK")
 	s.await("s2", redis+addresses["s2"]+" get n", "7")
 	s.fails("s2", redis+addresses["s2"]+" set n 8", "READONLY")
+}
+
+// TestNewClusterLeavesReleasedWorkloadsRunning creates groups whose first resources have the names of released ones.
+func TestNewClusterLeavesReleasedWorkloadsRunning(t *testing.T) {
+	s := newSiteWith(t, debianPostgres(t), "s1")
+	s.installWithScripts("s1")
+	s.run("s1", "cp /usr/lib/forestall/bin/shop /usr/bin")
+	create := func(number string) {
+		s.run("s1", "forestall init")
+		for id, spec := range map[string]string{
+			"orders": "kind: database\ndriver: postgres\npostgres: {password_file: secret:forestall}",
+			"maria":  "kind: database\ndriver: mysql\nmysql: {password_file: secret:forestall, server: /usr/sbin/mariadbd}",
+			"cache":  "kind: database\ndriver: redis\nredis: {password_file: secret:forestall, client_password_file: secret:app}",
+			"shop":   "kind: service\ndriver: process\n" + `process: {command: [/usr/bin/shop, serve, --listen, "${address}", --data, "${data}"]}`,
+		} {
+			s.applyGroup("s1", id, "home: s1\n"+spec)
+		}
+		s.await("s1", "forestall resource list | grep -c -- '-"+number+" *Active'", "^4$")
+	}
+	const state = "systemctl show -P ActiveState -P MainPID postgres-orders-1 mysql-maria-1 redis-cache-1 process-shop-1; ls " + resources + "*-1"
+	create("1")
+	s.run("s1", "forestall leave --release --yes")
+	before := s.run("s1", state)
+	create("2")
+	s.run("s1", "for id in orders maria cache shop; do forestall group delete $id --stop --yes; done")
+	if after := s.run("s1", state); after != before {
+		t.Errorf("the released workloads before:\n%s\nafter:\n%s", before, after)
+	}
 }

@@ -88,19 +88,17 @@ func HandOver(ctx context.Context, s Service) (string, error) {
 	if s.Role == Former || s.Ref.Spec.Stopped() {
 		return what + "; the unit is disabled", disable(ctx, unit)
 	}
+	running := s.Main.Alive()
+	if s.Role == Standby && !running { // its group may still be managed, and may need the port for a new standby
+		return what + "; it is stopped, so the unit is disabled", disable(ctx, unit)
+	}
 	if err := enable(ctx, unit); err != nil {
 		return "", err
 	}
-	switch {
-	case s.Main.Alive():
-		err = s.supervise(ctx, unit)
-	case s.Role == Standby:
-		what += "; it is stopped, and starts at the next boot"
-	default:
-		what += "; it was stopped, and is being started"
-		err = systemctl(ctx, "start", "--no-block", "--", unit)
+	if running {
+		return what, s.supervise(ctx, unit)
 	}
-	return what, err
+	return what + "; it was stopped, and is being started", systemctl(ctx, "start", "--no-block", "--", unit)
 }
 
 func (s Service) manualStart() string {

@@ -111,7 +111,7 @@ func (m *member) remove(ctx context.Context, o options) error {
 		m.did("%s had the last server, so the cluster no longer exists", m.Host)
 		return nil
 	}
-	for _, step := range []func(context.Context, options) error{m.removeNode, m.removeEnvironment, m.removeServer, m.revokeLogin} {
+	for _, step := range []func(context.Context, options) error{m.removeNode, m.replaceCopies, m.removeEnvironment, m.removeServer, m.revokeLogin} {
 		if err := step(ctx, o); err != nil {
 			return err
 		}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/internal/install/inventory"
+	"github.com/forestall/forestall/internal/install/setup"
 )
 
 type options struct {
@@ -170,6 +172,10 @@ func leaveCluster(ctx context.Context, r *report, h *host, o options) error {
 		switch {
 		case err == nil:
 			defer m.close()
+			if ip, err := netip.ParseAddr(m.node.GetAddress()); err == nil && !setup.IsLocal(ip) {
+				return cli.WithHint(cli.Refusal(fmt.Sprintf("node %s has the address %s, which this host lacks, so this may be a clone of that host", h.Node, ip)),
+					"on a clone, add --force; if this is the host itself, run forestall leave "+h.name()+", then repeat this command")
+			}
 			return m.remove(ctx, o)
 		case !removed && !errors.Is(err, forestall.ErrPermissionDenied) && (h.server.ID != "" || h.hasAssignedWork()):
 			return cli.WithHint(err, "start a majority of the servers; if the cluster no longer exists, or has removed this host, run forestall leave --force")
