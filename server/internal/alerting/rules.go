@@ -118,7 +118,9 @@ func (in ruleInput) alerts() []forestall.Alert {
 		if seen.Since.After(since) {
 			since = seen.Since
 		}
-		if !seen.Connected && in.now.Sub(since) > silentAfter && !in.state.Parked(n.ID) {
+		// A new leader and a change in gossip restart that time, which must not resolve the alert.
+		stored, known := in.state.Alert(forestall.Alert{Name: "AgentSilent", Node: n.ID, Subject: string(n.ID)}.Key())
+		if !seen.Connected && (known && stored.Ended.IsZero() || in.now.Sub(since) > silentAfter) && !in.state.Parked(n.ID) {
 			add("AgentSilent", warning, forestall.Alert{Node: n.ID, Subject: string(n.ID)}, "the agent on %s is not reporting", n.ID)
 		}
 	}

@@ -111,6 +111,10 @@ func TestAlertRules(t *testing.T) {
 			name: "an operation provides a standby whose alert is already firing", view: here(long), want: []string{"NoStandbyReady/shop/"},
 			commands: statetest.Serving(fsm.RaiseAlert{Alert: forestall.Alert{Name: "NoStandbyReady", Group: "shop", Summary: "none", Severity: "critical"}}, statetest.AddingStandby()),
 		},
+		{
+			name: "a new leader or gossip does not resolve the alert of a disconnected agent", view: gone(statetest.Noon, statetest.Noon), want: []string{"AgentSilent//n1"},
+			commands: statetest.Serving(fsm.RaiseAlert{Alert: forestall.Alert{Name: "AgentSilent", Node: "n1", Subject: "n1", Summary: "none", Severity: "warning"}}),
+		},
 		{name: "no instance has started", commands: statetest.Base(), view: here(statetest.Noon), want: []string{"GroupDown/shop/"}},
 		{name: "no instance with autonomy observe", commands: observed, view: here(statetest.Noon)},
 		{name: "all active instances have failed", commands: statetest.Serving(statetest.Failed()), view: here(statetest.Noon), want: []string{"GroupDown/shop/"}},
