@@ -14,6 +14,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"net"
+	"net/netip"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -338,6 +339,29 @@ func (g *Gossip) SetTags(tags map[string]string) error {
 // Address returns the host:port at which other members reach this one.
 func (g *Gossip) Address() string { return member(g.serf.LocalMember()).Address }
 
+// Ping returns an error unless m responds over UDP. Its status does not show that, because probes
+// fall back to TCP. It takes up to 1.5 s.
+func (g *Gossip) Ping(m Member) error {
+	at, err := netip.ParseAddrPort(m.Address)
+	if err != nil {
+		return err
+	}
+	for range 3 {
+		if _, err = g.serf.Memberlist().Ping(g.serfName(m.Name), net.UDPAddrFromAddrPort(at)); err == nil {
+			break
+		}
+	}
+	return err
+}
+
+// serfName returns the name under which serf lists a member.
+func (g *Gossip) serfName(name string) string {
+	if a, moved := g.aliases.Load(name); moved {
+		name, _ = a.(string)
+	}
+	return name
+}
+
 // RTT estimates the round trip to a member from network coordinates (Vivaldi:
 // Dabek et al., SIGCOMM 2004). It is false while too little is known.
 func (g *Gossip) RTT(name string) (time.Duration, bool) {
@@ -345,10 +369,7 @@ func (g *Gossip) RTT(name string) (time.Duration, bool) {
 	if err != nil {
 		return 0, false
 	}
-	if a, moved := g.aliases.Load(name); moved {
-		name, _ = a.(string)
-	}
-	theirs, ok := g.serf.GetCachedCoordinate(name)
+	theirs, ok := g.serf.GetCachedCoordinate(g.serfName(name))
 	if !ok || !ours.IsCompatibleWith(theirs) {
 		return 0, false
 	}

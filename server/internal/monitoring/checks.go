@@ -171,10 +171,14 @@ func (c *clusterCheck) checkServer(ctx context.Context, server consensus.Server)
 func (c *clusterCheck) checkGossip(ctx context.Context, subject, name string) {
 	const remedy = "set gossip in its configuration, and allow that port over TCP and UDP in both directions"
 	c.tasks.Go(func() error {
-		if m, known := c.members[name]; !known {
+		switch m, known := c.members[name]; {
+		case !known:
 			c.report.Problem(diagnose.Warning, "ports", subject, "it has not joined gossip", remedy)
-		} else if c.report.Port(ctx, subject, "gossip", m.Address, c.self) && m.Status != gossip.Alive {
+		case !c.report.Port(ctx, subject, "gossip", m.Address, c.self):
+		case m.Status != gossip.Alive:
 			c.report.Problem(diagnose.Failed, "ports", subject, "gossip reports it as failed", remedy)
+		case c.Gossip.Ping(m) != nil:
+			c.report.Problem(diagnose.Warning, "ports", subject, c.self+" reaches the gossip port "+m.Address+" over TCP, but not over UDP", "allow the gossip ports over UDP in both directions")
 		}
 		return nil
 	})

@@ -52,7 +52,10 @@ type Service struct {
 		ClockOffset(forestall.NodeID) (_ time.Duration, connected bool)
 		SecurityOf(forestall.NodeID) (_ uint64, rootWorkloads bool)
 	}
-	Gossip   interface{ Members() []gossip.Member }
+	Gossip interface {
+		Members() []gossip.Member
+		Ping(gossip.Member) error
+	}
 	Evidence *evidence.Store
 	Inbox    *inbox.Inbox
 	Identity *tlsx.Keeper
