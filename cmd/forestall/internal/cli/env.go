@@ -35,6 +35,9 @@ type System struct {
 func Dial(c client.Context, retried func(string, error)) (*client.Client, error) {
 	cfg, err := c.Config()
 	if err != nil {
+		if try := loginAdvice(); try != "" && len(c.Addresses) == 0 {
+			return nil, WithHint(Usage(err), "repeat this command "+try)
+		}
 		return nil, Usage(err)
 	}
 	cfg.Retried = retried
