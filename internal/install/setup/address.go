@@ -126,9 +126,12 @@ func (h *Host) detectAddress(ctx context.Context) (string, error) {
 			errs = append(errs, err)
 			continue
 		}
-		source := conn.LocalAddr().(*net.UDPAddr).IP
-		if err := conn.Close(); err != nil || !source.IsLoopback() {
-			return source.String(), err
+		source := conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap().WithZone("")
+		if err := conn.Close(); err != nil {
+			return "", err
+		}
+		if ip, ok := lasting(source); ok && !ip.IsLoopback() {
+			return ip.String(), nil
 		}
 	}
 	if len(errs) > 0 && len(errs) == len(h.Servers) {
@@ -162,7 +165,38 @@ func externalAddresses() (all []netip.Addr) {
 			all = append(all, ips(addresses)...)
 		}
 	}
-	return slices.DeleteFunc(all, func(ip netip.Addr) bool { return !ip.IsGlobalUnicast() })
+	temporary := temporaryAddresses()
+	return slices.DeleteFunc(all, func(ip netip.Addr) bool { return !ip.IsGlobalUnicast() || slices.Contains(temporary, ip) })
+}
+
+// lasting returns ip, or in place of a temporary address, another one in its subnet.
+func lasting(ip netip.Addr) (netip.Addr, bool) {
+	if !slices.Contains(temporaryAddresses(), ip) {
+		return ip, true
+	}
+	all := externalAddresses()
+	if i := slices.IndexFunc(all, netip.PrefixFrom(ip, 64).Contains); i >= 0 {
+		return all[i], true
+	}
+	return ip, false
+}
+
+// temporaryAddresses returns the IPv6 privacy addresses (RFC 8981). Linux prefers them as source addresses,
+// and replaces them daily and at each boot.
+func temporaryAddresses() (all []netip.Addr) {
+	const temporary = 0x01                        // IFA_F_TEMPORARY
+	table, _ := os.ReadFile("/proc/net/if_inet6") // absent without IPv6
+	for line := range strings.Lines(string(table)) {
+		var raw []byte
+		var link, bits, scope, flags int
+		if _, err := fmt.Sscanf(line, "%x %x %x %x %x", &raw, &link, &bits, &scope, &flags); err != nil {
+			continue
+		}
+		if ip, ok := netip.AddrFromSlice(raw); ok && flags&temporary != 0 {
+			all = append(all, ip)
+		}
+	}
+	return all
 }
 
 // IsLocal reports whether ip belongs to this host.

@@ -137,8 +137,9 @@ func Exists(path string) bool {
 }
 
 // Prepare checks that the configuration can be written and that the addresses are free,
-// so that a predictable failure does not use up the token.
+// so that a predictable failure does not use up the token. It also resets the umask.
 func (h *Host) Prepare(addresses ...string) error {
+	ResetUmask()
 	for _, dir := range []string{filepath.Dir(h.Config), filepath.Dir(h.DataDir)} {
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			return fmt.Errorf("%w; run this command as root, or set -config and -data-dir", err)

@@ -199,7 +199,8 @@ func plan(s fsm.State, members []consensus.Server, earlier []admission, token fo
 	}
 	switch {
 	case taken:
-		return a, nil, fmt.Errorf("%w: the cluster already has a host %s; choose another name with --name, or remove the former host first", forestall.ErrExists, a.Name)
+		return a, nil, fmt.Errorf("%w: the cluster already has a host %s; choose another name with --name, or if this host replaces it, "+
+			"run forestall leave %[2]s --lost on a server and then create a new token", forestall.ErrExists, a.Name)
 	case left.Hosts <= 0:
 		return a, nil, fmt.Errorf("%w: the token has been used by all its hosts (%d); %s", forestall.ErrPermissionDenied, l.Hosts, newToken)
 	}

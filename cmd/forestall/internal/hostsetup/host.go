@@ -87,6 +87,7 @@ func (h *host) command(cmd *cobra.Command, run func(ctx context.Context, args []
 		case !setup.Exists("/run/systemd/system"):
 			return cli.Usagef("this host does not run systemd; follow guides/install-manual.md in the manual")
 		}
+		setup.ResetUmask()
 		lock, err := durable.Lock(lockFile)
 		if err != nil {
 			return fmt.Errorf("another forestall init or forestall join is running on this host: %w", err)
@@ -107,10 +108,16 @@ type configured struct {
 	ID            string   `json:"id"`
 	Node          string   `json:"node"`
 	Address       string   `json:"address"`
+	Gossip        string   `json:"gossip"`
 	DataDir       string   `json:"data_dir"`
 	FailureDomain []string `json:"failure_domain"`
-	Cluster       string   `json:"cluster"`
-	Environment   string   `json:"environment"`
+	identity
+}
+
+// identity is the part of node.json that a setup needs.
+type identity struct {
+	Cluster     string `json:"cluster"`
+	Environment string `json:"environment"`
 }
 
 func readConfigured() (c configured, err error) {
@@ -121,7 +128,7 @@ func readConfigured() (c configured, err error) {
 	}
 	if data, unread := os.ReadFile(filepath.Join(c.DataDir, "node.json")); c.Node != "" && unread == nil && err == nil {
 		if data, err = durable.Unseal(data); err == nil {
-			err = json.Unmarshal(data, &c)
+			err = json.Unmarshal(data, &c.identity)
 		}
 	}
 	return c, err
@@ -132,6 +139,11 @@ func (h *host) resolve(ctx context.Context, servers []string) error {
 	c, err := readConfigured()
 	if err != nil {
 		return err
+	}
+	if at, err := netip.ParseAddrPort(c.Gossip); err == nil && !at.Addr().IsUnspecified() && !setup.IsLocal(at.Addr()) {
+		name := cmp.Or(c.Node, c.ID)
+		return cli.WithHint(cli.Refusal(fmt.Sprintf("this host is set up as %s, but does not have its address %s", name, at.Addr())),
+			fmt.Sprintf("if this host is a clone of %s, run forestall leave --force, and repeat this command; otherwise give it that address again", name))
 	}
 	if h.Address != "" || c.Address == "" {
 		detector := setup.Host{Role: "agent", Address: h.Address, Config: agentConfig, Servers: slices.Clone(servers), Out: h.env.Err}

@@ -19,6 +19,7 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
+	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/internal/install/setup"
 	"github.com/forestall/forestall/internal/net/tlsx"
 )
@@ -98,6 +99,9 @@ func (h *host) join(ctx context.Context, token tlsx.HostToken, agentOnly bool) e
 	}
 	if err != nil {
 		return h.fail(ctx, a, err)
+	}
+	if n := len(admitted.GetServers()); !h.Server && !agentOnly && n < 3 {
+		h.progress("warning: the cluster has only %s, but this token admits no further one; to make this host a server, run forestall leave and join with a new token", format.Count(n, "server"))
 	}
 	voters := 0
 	if admitted.GetLoginTokenId() != "" {

@@ -1,0 +1,6 @@
+//go:build !unix
+
+package setup
+
+// ResetUmask does nothing, because this system has no umask.
+func ResetUmask() {}
