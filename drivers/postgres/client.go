@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 
-
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/internal/db/pglogin"
@@ -93,4 +92,3 @@ func (d *Driver) CheckPassword(ctx context.Context, ref drivers.Ref, account for
 	}
 	return err
 }
-

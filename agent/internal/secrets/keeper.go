@@ -57,7 +57,7 @@ type Keeper struct {
 
 	// The following fields are used only by Run.
 	held     map[id]record
-	synced   uint64 // the version that was announced before the last call
+	synced   uint64             // the version that was announced before the last call
 	results  map[checked]string // an empty result is final
 	reported string             // describes the last request that the leader answered in full
 }
