@@ -369,7 +369,15 @@ func (d *Driver) Deprovision(ctx context.Context, ref drivers.Ref) (drivers.Resu
 	if err != nil {
 		return drivers.Result{}, err
 	}
-	if ref.Role = forestall.RoleNone; stops || r.Warm {
+	standby := stops || r.Warm
+	if !standby && r.Gated && ref.Role != forestall.RoleNone { // without its gate, a former writer would start at boot
+		u, err := d.systemd.status(ctx, r.Unit)
+		if err != nil {
+			return drivers.Result{}, err
+		}
+		standby = !u.active()
+	}
+	if ref.Role = forestall.RoleNone; standby {
 		ref.Role = forestall.RoleStandby
 	}
 	result, err := d.Release(ctx, ref)
