@@ -1,5 +1,5 @@
 # -*- mode: ruby -*-
-# The cluster of docs/guides/install.md on five virtual machines: three servers, and an agent
+# The cluster of docs/guides/install-roles.md on five virtual machines: three servers, and an agent
 # in each of two environments.
 #
 #   make package && vagrant up
