@@ -151,10 +151,12 @@ func (s *site) await(host, script, pattern string) (out string) {
 	return out
 }
 
-// awaitHealthy waits until doctor reports no problem, apart from the steps that a new cluster still needs for production.
+// awaitHealthy waits until doctor reports no problem, apart from the steps that a new cluster still needs for
+// production, and the alerts that a predicted move of shop leaves behind.
 func (s *site) awaitHealthy(host string) string {
 	s.Helper()
-	return s.await(host, "forestall doctor 2>/dev/null", `^((ok .*|warning +(allow-lists|metrics|receivers|snapshots|drills|watchdog|encryption|backups|data-loss|routing) .*\n +remedy: .*)\n?)+$`)
+	const expected = `allow-lists|metrics|receivers|snapshots|drills|watchdog|encryption|backups|data-loss|routing|alerts +group shop: (FilesKept|LimitForecast)`
+	return s.await(host, "forestall doctor 2>/dev/null", `^((ok .*|warning +(`+expected+`) .*\n +remedy: .*)\n?)+$`)
 }
 
 // fails checks that script fails with a message that contains want.
