@@ -197,12 +197,7 @@ func TestReleaseLeavesPrimaryRunningAndWritable(t *testing.T) {
 	b := newBench(t)
 	writer, _, at := b.pair(t)
 	must(t, at.Address, "SET", "k", "v")
-	t.Cleanup(func() { // restore the state file, so that the fixture can remove the released server
-		var r record
-		if err := r.change(dirOf(writer.Dir), func(r *record) { r.Resource, r.Group, r.OwnData = writer.Resource, writer.Group, true }); err != nil {
-			t.Error(err)
-		}
-	})
+	manageAgainAtCleanup(t, writer)
 	b.Do(t, (*Driver).Release, writer)
 	b.Do(t, (*Driver).Release, writer)
 	if Owns(writer.Dir) {
@@ -243,12 +238,7 @@ func TestReleasedReplicaReconnectsAfterPrimaryRestart(t *testing.T) {
 	}
 	replica := stored.Address(standby.Host)
 	for _, ref := range []drivers.Ref{standby, writer} {
-		t.Cleanup(func() { // restore the state file, so that the fixture can remove the released server
-			var r record
-			if err := r.change(dirOf(ref.Dir), func(r *record) { r.Resource, r.Group, r.OwnData = ref.Resource, ref.Group, true }); err != nil {
-				t.Error(err)
-			}
-		})
+		manageAgainAtCleanup(t, ref)
 		ref.LetGo = func(context.Context) error { b.Observe(t, ref); return nil } // status checks continue during a release
 		b.Do(t, (*Driver).Release, ref)
 	}
@@ -477,4 +467,19 @@ func TestFlippedBitInConfigurationIsRepairedBeforeStart(t *testing.T) {
 		t.Fatal(err)
 	}
 	bitrot.Mend(t, ref.Dir, write)
+}
+
+// manageAgainAtCleanup restores the state file of a server that the test releases, so that the fixture can remove it.
+// Without its port, the server would count as a worker, and other tests' processes as its work.
+func manageAgainAtCleanup(t *testing.T, ref drivers.Ref) {
+	before, err := stateFile.Read(dirOf(ref.Dir).Place)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		var r record
+		if err := r.change(dirOf(ref.Dir), func(r *record) { r.Resource, r.Group, r.Port, r.OwnData = ref.Resource, ref.Group, before.Port, true }); err != nil {
+			t.Error(err)
+		}
+	})
 }

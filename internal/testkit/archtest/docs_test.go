@@ -94,7 +94,7 @@ func TestCitedTestsExist(t *testing.T) {
 	selection := regexp.MustCompile(`-(?:run|skip|bench|test\.run) '?([\w^$|()]+)`)
 	for file, text := range sourceFiles(t, "*.md", "Makefile", "*.mk", "*.sh") {
 		for _, name := range testFunction.FindAllString(text, -1) {
-			if strings.HasSuffix(file, ".md") && !slices.Contains(tests, name) {
+			if rpc := strings.Contains(text, "Notifications."+name); strings.HasSuffix(file, ".md") && !rpc && !slices.Contains(tests, name) {
 				t.Errorf("%s cites %s, which does not exist", file, name)
 			}
 		}
