@@ -58,6 +58,8 @@ type Client struct {
 	Forecasts forestallpb.ForecastsClient
 	// Discovery finds workloads that Forestall could manage.
 	Discovery forestallpb.DiscoveryClient
+	// Proposals returns the specs of forestall create and forestall protect.
+	Proposals forestallpb.ProposalsClient
 	// Diagnostics returns logs and probe results.
 	Diagnostics forestallpb.DiagnosticsClient
 	// Cost has the calls for spend, what-if plans and hosts.
@@ -124,6 +126,7 @@ func Dial(cfg Config) (*Client, error) {
 		Fleet:              forestallpb.NewFleetClient(conn),
 		Forecasts:          forestallpb.NewForecastsClient(conn),
 		Discovery:          forestallpb.NewDiscoveryClient(conn),
+		Proposals:          forestallpb.NewProposalsClient(conn),
 		Diagnostics:        forestallpb.NewDiagnosticsClient(conn),
 		Cost:               forestallpb.NewCostClient(conn),
 		Monitoring:         forestallpb.NewMonitoringClient(conn),

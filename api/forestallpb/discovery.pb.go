@@ -603,10 +603,11 @@ const file_forestall_v1_discovery_proto_rawDesc = "" +
 	"\bdocument\x18\x04 \x01(\tR\bdocument\x12\x18\n" +
 	"\askipped\x18\x05 \x01(\tR\askipped\x12\x14\n" +
 	"\x05nodes\x18\x06 \x03(\tR\x05nodes\x12\x14\n" +
-	"\x05notes\x18\a \x03(\tR\x05notes2\xf9\x02\n" +
+	"\x05notes\x18\a \x03(\tR\x05notes2\x86\x02\n" +
 	"\tDiscovery\x12{\n" +
 	"\x11DiscoverWorkloads\x12&.forestall.v1.DiscoverWorkloadsRequest\x1a'.forestall.v1.DiscoverWorkloadsResponse\"\x15\x82\xd3\xe4\x93\x02\x0f\x12\r/v1/workloads\x12|\n" +
-	"\rListWorkloads\x12\".forestall.v1.ListWorkloadsRequest\x1a#.forestall.v1.ListWorkloadsResponse\"\"\x82\xd3\xe4\x93\x02\x1c\x12\x1a/v1/nodes/{node}/workloads\x12q\n" +
+	"\rListWorkloads\x12\".forestall.v1.ListWorkloadsRequest\x1a#.forestall.v1.ListWorkloadsResponse\"\"\x82\xd3\xe4\x93\x02\x1c\x12\x1a/v1/nodes/{node}/workloads2~\n" +
+	"\tProposals\x12q\n" +
 	"\fProposeGroup\x12!.forestall.v1.ProposeGroupRequest\x1a\".forestall.v1.ProposeGroupResponse\"\x1a\x82\xd3\xe4\x93\x02\x14\x12\x12/v1/group-proposalB0Z.github.com/forestall/forestall/api/forestallpbb\x06proto3"
 
 var (
@@ -641,10 +642,10 @@ var file_forestall_v1_discovery_proto_depIdxs = []int32{
 	8, // 4: forestall.v1.Workload.spec:type_name -> forestall.v1.GroupSpec
 	2, // 5: forestall.v1.Discovery.DiscoverWorkloads:input_type -> forestall.v1.DiscoverWorkloadsRequest
 	4, // 6: forestall.v1.Discovery.ListWorkloads:input_type -> forestall.v1.ListWorkloadsRequest
-	0, // 7: forestall.v1.Discovery.ProposeGroup:input_type -> forestall.v1.ProposeGroupRequest
+	0, // 7: forestall.v1.Proposals.ProposeGroup:input_type -> forestall.v1.ProposeGroupRequest
 	3, // 8: forestall.v1.Discovery.DiscoverWorkloads:output_type -> forestall.v1.DiscoverWorkloadsResponse
 	6, // 9: forestall.v1.Discovery.ListWorkloads:output_type -> forestall.v1.ListWorkloadsResponse
-	1, // 10: forestall.v1.Discovery.ProposeGroup:output_type -> forestall.v1.ProposeGroupResponse
+	1, // 10: forestall.v1.Proposals.ProposeGroup:output_type -> forestall.v1.ProposeGroupResponse
 	8, // [8:11] is the sub-list for method output_type
 	5, // [5:8] is the sub-list for method input_type
 	5, // [5:5] is the sub-list for extension type_name
@@ -666,7 +667,7 @@ func file_forestall_v1_discovery_proto_init() {
 			NumEnums:      0,
 			NumMessages:   8,
 			NumExtensions: 0,
-			NumServices:   1,
+			NumServices:   2,
 		},
 		GoTypes:           file_forestall_v1_discovery_proto_goTypes,
 		DependencyIndexes: file_forestall_v1_discovery_proto_depIdxs,

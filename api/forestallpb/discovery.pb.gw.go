@@ -123,9 +123,9 @@ func local_request_Discovery_ListWorkloads_0(ctx context.Context, marshaler runt
 	return msg, metadata, err
 }
 
-var filter_Discovery_ProposeGroup_0 = &utilities.DoubleArray{Encoding: map[string]int{}, Base: []int(nil), Check: []int(nil)}
+var filter_Proposals_ProposeGroup_0 = &utilities.DoubleArray{Encoding: map[string]int{}, Base: []int(nil), Check: []int(nil)}
 
-func request_Discovery_ProposeGroup_0(ctx context.Context, marshaler runtime.Marshaler, client DiscoveryClient, req *http.Request, pathParams map[string]string) (proto.Message, runtime.ServerMetadata, error) {
+func request_Proposals_ProposeGroup_0(ctx context.Context, marshaler runtime.Marshaler, client ProposalsClient, req *http.Request, pathParams map[string]string) (proto.Message, runtime.ServerMetadata, error) {
 	var (
 		protoReq ProposeGroupRequest
 		metadata runtime.ServerMetadata
@@ -133,7 +133,7 @@ func request_Discovery_ProposeGroup_0(ctx context.Context, marshaler runtime.Mar
 	if err := req.ParseForm(); err != nil {
 		return nil, metadata, status.Errorf(codes.InvalidArgument, "%v", err)
 	}
-	if err := runtime.PopulateQueryParameters(&protoReq, req.Form, filter_Discovery_ProposeGroup_0); err != nil {
+	if err := runtime.PopulateQueryParameters(&protoReq, req.Form, filter_Proposals_ProposeGroup_0); err != nil {
 		return nil, metadata, status.Errorf(codes.InvalidArgument, "%v", err)
 	}
 	if req.Body != nil {
@@ -143,7 +143,7 @@ func request_Discovery_ProposeGroup_0(ctx context.Context, marshaler runtime.Mar
 	return msg, metadata, err
 }
 
-func local_request_Discovery_ProposeGroup_0(ctx context.Context, marshaler runtime.Marshaler, server DiscoveryServer, req *http.Request, pathParams map[string]string) (proto.Message, runtime.ServerMetadata, error) {
+func local_request_Proposals_ProposeGroup_0(ctx context.Context, marshaler runtime.Marshaler, server ProposalsServer, req *http.Request, pathParams map[string]string) (proto.Message, runtime.ServerMetadata, error) {
 	var (
 		protoReq ProposeGroupRequest
 		metadata runtime.ServerMetadata
@@ -151,7 +151,7 @@ func local_request_Discovery_ProposeGroup_0(ctx context.Context, marshaler runti
 	if err := req.ParseForm(); err != nil {
 		return nil, metadata, status.Errorf(codes.InvalidArgument, "%v", err)
 	}
-	if err := runtime.PopulateQueryParameters(&protoReq, req.Form, filter_Discovery_ProposeGroup_0); err != nil {
+	if err := runtime.PopulateQueryParameters(&protoReq, req.Form, filter_Proposals_ProposeGroup_0); err != nil {
 		return nil, metadata, status.Errorf(codes.InvalidArgument, "%v", err)
 	}
 	msg, err := server.ProposeGroup(ctx, &protoReq)
@@ -204,25 +204,35 @@ func RegisterDiscoveryHandlerServer(ctx context.Context, mux *runtime.ServeMux, 
 		}
 		forward_Discovery_ListWorkloads_0(annotatedContext, mux, outboundMarshaler, w, req, resp, mux.GetForwardResponseOptions()...)
 	})
-	mux.Handle(http.MethodGet, pattern_Discovery_ProposeGroup_0, func(w http.ResponseWriter, req *http.Request, pathParams map[string]string) {
+
+	return nil
+}
+
+// RegisterProposalsHandlerServer registers the http handlers for service Proposals to "mux".
+// UnaryRPC     :call ProposalsServer directly.
+// StreamingRPC :currently unsupported pending https://github.com/grpc/grpc-go/issues/906.
+// Note that using this registration option will cause many gRPC library features to stop working. Consider using RegisterProposalsHandlerFromEndpoint instead.
+// GRPC interceptors will not work for this type of registration. To use interceptors, you must use the "runtime.WithMiddlewares" option in the "runtime.NewServeMux" call.
+func RegisterProposalsHandlerServer(ctx context.Context, mux *runtime.ServeMux, server ProposalsServer) error {
+	mux.Handle(http.MethodGet, pattern_Proposals_ProposeGroup_0, func(w http.ResponseWriter, req *http.Request, pathParams map[string]string) {
 		ctx, cancel := context.WithCancel(req.Context())
 		defer cancel()
 		var stream runtime.ServerTransportStream
 		ctx = grpc.NewContextWithServerTransportStream(ctx, &stream)
 		inboundMarshaler, outboundMarshaler := runtime.MarshalerForRequest(mux, req)
-		annotatedContext, err := runtime.AnnotateIncomingContext(ctx, mux, req, "/forestall.v1.Discovery/ProposeGroup", runtime.WithHTTPPathPattern("/v1/group-proposal"))
+		annotatedContext, err := runtime.AnnotateIncomingContext(ctx, mux, req, "/forestall.v1.Proposals/ProposeGroup", runtime.WithHTTPPathPattern("/v1/group-proposal"))
 		if err != nil {
 			runtime.HTTPError(ctx, mux, outboundMarshaler, w, req, err)
 			return
 		}
-		resp, md, err := local_request_Discovery_ProposeGroup_0(annotatedContext, inboundMarshaler, server, req, pathParams)
+		resp, md, err := local_request_Proposals_ProposeGroup_0(annotatedContext, inboundMarshaler, server, req, pathParams)
 		md.HeaderMD, md.TrailerMD = metadata.Join(md.HeaderMD, stream.Header()), metadata.Join(md.TrailerMD, stream.Trailer())
 		annotatedContext = runtime.NewServerMetadataContext(annotatedContext, md)
 		if err != nil {
 			runtime.HTTPError(annotatedContext, mux, outboundMarshaler, w, req, err)
 			return
 		}
-		forward_Discovery_ProposeGroup_0(annotatedContext, mux, outboundMarshaler, w, req, resp, mux.GetForwardResponseOptions()...)
+		forward_Proposals_ProposeGroup_0(annotatedContext, mux, outboundMarshaler, w, req, resp, mux.GetForwardResponseOptions()...)
 	})
 
 	return nil
@@ -298,34 +308,79 @@ func RegisterDiscoveryHandlerClient(ctx context.Context, mux *runtime.ServeMux, 
 		}
 		forward_Discovery_ListWorkloads_0(annotatedContext, mux, outboundMarshaler, w, req, resp, mux.GetForwardResponseOptions()...)
 	})
-	mux.Handle(http.MethodGet, pattern_Discovery_ProposeGroup_0, func(w http.ResponseWriter, req *http.Request, pathParams map[string]string) {
-		ctx, cancel := context.WithCancel(req.Context())
-		defer cancel()
-		inboundMarshaler, outboundMarshaler := runtime.MarshalerForRequest(mux, req)
-		annotatedContext, err := runtime.AnnotateContext(ctx, mux, req, "/forestall.v1.Discovery/ProposeGroup", runtime.WithHTTPPathPattern("/v1/group-proposal"))
-		if err != nil {
-			runtime.HTTPError(ctx, mux, outboundMarshaler, w, req, err)
-			return
-		}
-		resp, md, err := request_Discovery_ProposeGroup_0(annotatedContext, inboundMarshaler, client, req, pathParams)
-		annotatedContext = runtime.NewServerMetadataContext(annotatedContext, md)
-		if err != nil {
-			runtime.HTTPError(annotatedContext, mux, outboundMarshaler, w, req, err)
-			return
-		}
-		forward_Discovery_ProposeGroup_0(annotatedContext, mux, outboundMarshaler, w, req, resp, mux.GetForwardResponseOptions()...)
-	})
 	return nil
 }
 
 var (
 	pattern_Discovery_DiscoverWorkloads_0 = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1}, []string{"v1", "workloads"}, ""))
 	pattern_Discovery_ListWorkloads_0     = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 1, 0, 4, 1, 5, 2, 2, 3}, []string{"v1", "nodes", "node", "workloads"}, ""))
-	pattern_Discovery_ProposeGroup_0      = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1}, []string{"v1", "group-proposal"}, ""))
 )
 
 var (
 	forward_Discovery_DiscoverWorkloads_0 = runtime.ForwardResponseMessage
 	forward_Discovery_ListWorkloads_0     = runtime.ForwardResponseMessage
-	forward_Discovery_ProposeGroup_0      = runtime.ForwardResponseMessage
+)
+
+// RegisterProposalsHandlerFromEndpoint is same as RegisterProposalsHandler but
+// automatically dials to "endpoint" and closes the connection when "ctx" gets done.
+func RegisterProposalsHandlerFromEndpoint(ctx context.Context, mux *runtime.ServeMux, endpoint string, opts []grpc.DialOption) (err error) {
+	conn, err := grpc.NewClient(endpoint, opts...)
+	if err != nil {
+		return err
+	}
+	defer func() {
+		if err != nil {
+			if cerr := conn.Close(); cerr != nil {
+				grpclog.Errorf("Failed to close conn to %s: %v", endpoint, cerr)
+			}
+			return
+		}
+		go func() {
+			<-ctx.Done()
+			if cerr := conn.Close(); cerr != nil {
+				grpclog.Errorf("Failed to close conn to %s: %v", endpoint, cerr)
+			}
+		}()
+	}()
+	return RegisterProposalsHandler(ctx, mux, conn)
+}
+
+// RegisterProposalsHandler registers the http handlers for service Proposals to "mux".
+// The handlers forward requests to the grpc endpoint over "conn".
+func RegisterProposalsHandler(ctx context.Context, mux *runtime.ServeMux, conn *grpc.ClientConn) error {
+	return RegisterProposalsHandlerClient(ctx, mux, NewProposalsClient(conn))
+}
+
+// RegisterProposalsHandlerClient registers the http handlers for service Proposals
+// to "mux". The handlers forward requests to the grpc endpoint over the given implementation of "ProposalsClient".
+// Note: the gRPC framework executes interceptors within the gRPC handler. If the passed in "ProposalsClient"
+// doesn't go through the normal gRPC flow (creating a gRPC client etc.) then it will be up to the passed in
+// "ProposalsClient" to call the correct interceptors. This client ignores the HTTP middlewares.
+func RegisterProposalsHandlerClient(ctx context.Context, mux *runtime.ServeMux, client ProposalsClient) error {
+	mux.Handle(http.MethodGet, pattern_Proposals_ProposeGroup_0, func(w http.ResponseWriter, req *http.Request, pathParams map[string]string) {
+		ctx, cancel := context.WithCancel(req.Context())
+		defer cancel()
+		inboundMarshaler, outboundMarshaler := runtime.MarshalerForRequest(mux, req)
+		annotatedContext, err := runtime.AnnotateContext(ctx, mux, req, "/forestall.v1.Proposals/ProposeGroup", runtime.WithHTTPPathPattern("/v1/group-proposal"))
+		if err != nil {
+			runtime.HTTPError(ctx, mux, outboundMarshaler, w, req, err)
+			return
+		}
+		resp, md, err := request_Proposals_ProposeGroup_0(annotatedContext, inboundMarshaler, client, req, pathParams)
+		annotatedContext = runtime.NewServerMetadataContext(annotatedContext, md)
+		if err != nil {
+			runtime.HTTPError(annotatedContext, mux, outboundMarshaler, w, req, err)
+			return
+		}
+		forward_Proposals_ProposeGroup_0(annotatedContext, mux, outboundMarshaler, w, req, resp, mux.GetForwardResponseOptions()...)
+	})
+	return nil
+}
+
+var (
+	pattern_Proposals_ProposeGroup_0 = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1}, []string{"v1", "group-proposal"}, ""))
+)
+
+var (
+	forward_Proposals_ProposeGroup_0 = runtime.ForwardResponseMessage
 )

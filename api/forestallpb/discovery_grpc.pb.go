@@ -21,7 +21,6 @@ const _ = grpc.SupportPackageIsVersion9
 const (
 	Discovery_DiscoverWorkloads_FullMethodName = "/forestall.v1.Discovery/DiscoverWorkloads"
 	Discovery_ListWorkloads_FullMethodName     = "/forestall.v1.Discovery/ListWorkloads"
-	Discovery_ProposeGroup_FullMethodName      = "/forestall.v1.Discovery/ProposeGroup"
 )
 
 // DiscoveryClient is the client API for Discovery service.
@@ -36,9 +35,6 @@ type DiscoveryClient interface {
 	// ListWorkloads asks a node's agent for its libvirt domains, and changes nothing. To adopt a
 	// workload, pass its spec to ApplyGroup.
 	ListWorkloads(ctx context.Context, in *ListWorkloadsRequest, opts ...grpc.CallOption) (*ListWorkloadsResponse, error)
-	// ProposeGroup returns a spec that creates a protected database, or that protects a running database
-	// or systemd unit. It asks the agents for their software and free ports, and changes nothing.
-	ProposeGroup(ctx context.Context, in *ProposeGroupRequest, opts ...grpc.CallOption) (*ProposeGroupResponse, error)
 }
 
 type discoveryClient struct {
@@ -69,16 +65,6 @@ func (c *discoveryClient) ListWorkloads(ctx context.Context, in *ListWorkloadsRe
 	return out, nil
 }
 
-func (c *discoveryClient) ProposeGroup(ctx context.Context, in *ProposeGroupRequest, opts ...grpc.CallOption) (*ProposeGroupResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(ProposeGroupResponse)
-	err := c.cc.Invoke(ctx, Discovery_ProposeGroup_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
 // DiscoveryServer is the server API for Discovery service.
 // All implementations must embed UnimplementedDiscoveryServer
 // for forward compatibility.
@@ -91,9 +77,6 @@ type DiscoveryServer interface {
 	// ListWorkloads asks a node's agent for its libvirt domains, and changes nothing. To adopt a
 	// workload, pass its spec to ApplyGroup.
 	ListWorkloads(context.Context, *ListWorkloadsRequest) (*ListWorkloadsResponse, error)
-	// ProposeGroup returns a spec that creates a protected database, or that protects a running database
-	// or systemd unit. It asks the agents for their software and free ports, and changes nothing.
-	ProposeGroup(context.Context, *ProposeGroupRequest) (*ProposeGroupResponse, error)
 	mustEmbedUnimplementedDiscoveryServer()
 }
 
@@ -109,9 +92,6 @@ func (UnimplementedDiscoveryServer) DiscoverWorkloads(context.Context, *Discover
 }
 func (UnimplementedDiscoveryServer) ListWorkloads(context.Context, *ListWorkloadsRequest) (*ListWorkloadsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListWorkloads not implemented")
-}
-func (UnimplementedDiscoveryServer) ProposeGroup(context.Context, *ProposeGroupRequest) (*ProposeGroupResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method ProposeGroup not implemented")
 }
 func (UnimplementedDiscoveryServer) mustEmbedUnimplementedDiscoveryServer() {}
 func (UnimplementedDiscoveryServer) testEmbeddedByValue()                   {}
@@ -170,24 +150,6 @@ func _Discovery_ListWorkloads_Handler(srv interface{}, ctx context.Context, dec 
 	return interceptor(ctx, in, info, handler)
 }
 
-func _Discovery_ProposeGroup_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(ProposeGroupRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(DiscoveryServer).ProposeGroup(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Discovery_ProposeGroup_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(DiscoveryServer).ProposeGroup(ctx, req.(*ProposeGroupRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
 // Discovery_ServiceDesc is the grpc.ServiceDesc for Discovery service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -203,9 +165,115 @@ var Discovery_ServiceDesc = grpc.ServiceDesc{
 			MethodName: "ListWorkloads",
 			Handler:    _Discovery_ListWorkloads_Handler,
 		},
+	},
+	Streams:  []grpc.StreamDesc{},
+	Metadata: "forestall/v1/discovery.proto",
+}
+
+const (
+	Proposals_ProposeGroup_FullMethodName = "/forestall.v1.Proposals/ProposeGroup"
+)
+
+// ProposalsClient is the client API for Proposals service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// Proposals fits specs to the cluster's hosts.
+type ProposalsClient interface {
+	// ProposeGroup returns a spec that creates a protected database, or that protects a running database
+	// or systemd unit. It asks the agents for their software and free ports, and changes nothing.
+	ProposeGroup(ctx context.Context, in *ProposeGroupRequest, opts ...grpc.CallOption) (*ProposeGroupResponse, error)
+}
+
+type proposalsClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewProposalsClient(cc grpc.ClientConnInterface) ProposalsClient {
+	return &proposalsClient{cc}
+}
+
+func (c *proposalsClient) ProposeGroup(ctx context.Context, in *ProposeGroupRequest, opts ...grpc.CallOption) (*ProposeGroupResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ProposeGroupResponse)
+	err := c.cc.Invoke(ctx, Proposals_ProposeGroup_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+// ProposalsServer is the server API for Proposals service.
+// All implementations must embed UnimplementedProposalsServer
+// for forward compatibility.
+//
+// Proposals fits specs to the cluster's hosts.
+type ProposalsServer interface {
+	// ProposeGroup returns a spec that creates a protected database, or that protects a running database
+	// or systemd unit. It asks the agents for their software and free ports, and changes nothing.
+	ProposeGroup(context.Context, *ProposeGroupRequest) (*ProposeGroupResponse, error)
+	mustEmbedUnimplementedProposalsServer()
+}
+
+// UnimplementedProposalsServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedProposalsServer struct{}
+
+func (UnimplementedProposalsServer) ProposeGroup(context.Context, *ProposeGroupRequest) (*ProposeGroupResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ProposeGroup not implemented")
+}
+func (UnimplementedProposalsServer) mustEmbedUnimplementedProposalsServer() {}
+func (UnimplementedProposalsServer) testEmbeddedByValue()                   {}
+
+// UnsafeProposalsServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to ProposalsServer will
+// result in compilation errors.
+type UnsafeProposalsServer interface {
+	mustEmbedUnimplementedProposalsServer()
+}
+
+func RegisterProposalsServer(s grpc.ServiceRegistrar, srv ProposalsServer) {
+	// If the following call panics, it indicates UnimplementedProposalsServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&Proposals_ServiceDesc, srv)
+}
+
+func _Proposals_ProposeGroup_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ProposeGroupRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ProposalsServer).ProposeGroup(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Proposals_ProposeGroup_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ProposalsServer).ProposeGroup(ctx, req.(*ProposeGroupRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+// Proposals_ServiceDesc is the grpc.ServiceDesc for Proposals service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var Proposals_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "forestall.v1.Proposals",
+	HandlerType: (*ProposalsServer)(nil),
+	Methods: []grpc.MethodDesc{
 		{
 			MethodName: "ProposeGroup",
-			Handler:    _Discovery_ProposeGroup_Handler,
+			Handler:    _Proposals_ProposeGroup_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -143,6 +143,7 @@ func New(cfg Config) (*Handler, error) {
 		forestallpb.RegisterConsoleHandler(context.Background(), gateway, conn),
 		forestallpb.RegisterScoringHandler(context.Background(), gateway, conn),
 		forestallpb.RegisterDiscoveryHandler(context.Background(), gateway, conn),
+		forestallpb.RegisterProposalsHandler(context.Background(), gateway, conn),
 		forestallpb.RegisterDiagnosticsHandler(context.Background(), gateway, conn),
 		forestallpb.RegisterHostAdmissionHandler(context.Background(), gateway, conn),
 		forestallpb.RegisterFleetHandler(context.Background(), gateway, conn),

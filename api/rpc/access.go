@@ -188,7 +188,7 @@ var rules = map[string]rule{
 
 	forestallpb.Discovery_DiscoverWorkloads_FullMethodName: {need: Operator, where: leader},
 	forestallpb.Discovery_ListWorkloads_FullMethodName:     {need: Operator, where: leader},
-	forestallpb.Discovery_ProposeGroup_FullMethodName:      {need: Operator, where: leader},
+	forestallpb.Proposals_ProposeGroup_FullMethodName:      {need: Operator, where: leader},
 	forestallpb.Forecasts_ListForecasts_FullMethodName:     {need: Viewer, where: leader},
 
 	forestallpb.Diagnostics_GetLogs_FullMethodName:          {need: Operator, where: leader}, // logs may contain secrets

@@ -19,11 +19,12 @@ type proposalBackend interface {
 	ResolveSoftware(context.Context, forestall.GroupSpec) forestall.GroupSpec
 }
 
-func (s discoveryService) ProposeGroup(ctx context.Context, r *forestallpb.ProposeGroupRequest) (*forestallpb.ProposeGroupResponse, error) {
-	b, ok := s.backend.(proposalBackend)
-	if !ok {
-		return s.UnimplementedDiscoveryServer.ProposeGroup(ctx, r)
-	}
+type proposals struct {
+	forestallpb.UnimplementedProposalsServer
+	backend proposalBackend
+}
+
+func (s proposals) ProposeGroup(ctx context.Context, r *forestallpb.ProposeGroupRequest) (*forestallpb.ProposeGroupResponse, error) {
 	request := discovered.Request{
 		Create: r.GetCreate(), Protect: r.GetProtect(), ID: forestall.GroupID(r.GetId()), Copies: int(r.GetCopies()),
 		Listen: r.GetListen(), WriterPolicy: forestall.WriterPolicy(r.GetWriterPolicy()), Port: int(r.GetPort()),
@@ -34,7 +35,7 @@ func (s discoveryService) ProposeGroup(ctx context.Context, r *forestallpb.Propo
 	if err := request.Validate(); err != nil {
 		return nil, err
 	}
-	p, err := b.ProposeGroup(ctx, request)
+	p, err := s.backend.ProposeGroup(ctx, request)
 	if err != nil {
 		return nil, err
 	}

@@ -94,6 +94,9 @@ func New(cfg Config) (*grpc.Server, *health.Server) {
 	if b, ok := cfg.Backend.(DiscoveryBackend); ok {
 		forestallpb.RegisterDiscoveryServer(s, discoveryService{plane: plane, backend: b})
 	}
+	if b, ok := cfg.Backend.(proposalBackend); ok {
+		forestallpb.RegisterProposalsServer(s, proposals{backend: b})
+	}
 	if b, ok := cfg.Backend.(LogBackend); ok {
 		forestallpb.RegisterDiagnosticsServer(s, diagnostics{plane: plane, backend: b})
 	}

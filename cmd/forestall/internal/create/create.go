@@ -109,7 +109,7 @@ func (j *job) run(ctx context.Context) error {
 	defer c.Close()
 	var p *forestallpb.ProposeGroupResponse
 	err = env.WithTimeout(ctx, func(ctx context.Context) (err error) {
-		p, err = c.Discovery.ProposeGroup(ctx, j.request)
+		p, err = c.Proposals.ProposeGroup(ctx, j.request)
 		return err
 	})
 	switch {

@@ -82,7 +82,7 @@ func (m *member) spareNode(ctx context.Context, spec *forestallpb.GroupSpec, pri
 			continue
 		}
 		// The proposal checks the node's software and slots, and stores nothing.
-		if _, err := m.c.Discovery.ProposeGroup(ctx, &forestallpb.ProposeGroupRequest{
+		if _, err := m.c.Proposals.ProposeGroup(ctx, &forestallpb.ProposeGroupRequest{
 			Create: spec.GetDriver(), Id: strings.ToLower(rand.Text()), Nodes: []string{primary, n.GetId()}, Copies: 2,
 		}); err == nil {
 			return n
