@@ -1,11 +1,13 @@
 #!/usr/bin/env bash
 # Mounts a root file system, fills it at the first boot, and starts systemd in it. It runs
-# as process 1 of new namespaces. ROOT is the host's disk. COPY, SHARE and UNITS are lists with one
+# as process 1 of new namespaces. ROOT is the host's disk, or an empty directory for one boot.
+# COPY, SHARE and UNITS are lists with one
 # item per line; see Options in systemd.go.
 set -euo pipefail
 [ $$ = 1 ]
 IFS=$'\n'
 
+mountpoint -q "$ROOT" || mount -n -t tmpfs -o mode=755 tmpfs "$ROOT"
 cd "$ROOT"
 first=$([ -e .upper ] || echo yes)
 mkdir -p usr etc/systemd/system dev proc sys root run var/{log,lib} old .upper .work .units .generators
