@@ -1,8 +1,7 @@
 #!/usr/bin/env bash
 # Mounts a root file system, fills it at the first boot, and starts systemd in it. It runs
 # as process 1 of new namespaces. ROOT is the host's disk, or an empty directory for one boot.
-# COPY, SHARE and UNITS are lists with one
-# item per line; see Options in systemd.go.
+# COPY, SHARE and UNITS are lists with one item per line; see Options in systemd.go.
 set -euo pipefail
 [ $$ = 1 ]
 IFS=$'\n'
