@@ -17,6 +17,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/apply"
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
+	"github.com/forestall/forestall/internal/install/setup"
 )
 
 // preparation is what a packaged database server needs before its adoption. Agents do not do
@@ -180,9 +181,6 @@ func (p *preparation) instructions() string {
 
 // isLocal reports whether a node's address belongs to this host.
 func isLocal(ctx context.Context, address string) bool {
-	ips, _ := net.DefaultResolver.LookupIP(ctx, "ip", address) // an unknown name is not local
-	own, _ := net.InterfaceAddrs()
-	return slices.ContainsFunc(ips, func(ip net.IP) bool {
-		return ip.IsLoopback() || slices.ContainsFunc(own, func(a net.Addr) bool { n, ok := a.(*net.IPNet); return ok && n.IP.Equal(ip) })
-	})
+	ips, _ := net.DefaultResolver.LookupNetIP(ctx, "ip", address) // an unknown name is not local
+	return slices.ContainsFunc(ips, setup.IsLocal)
 }

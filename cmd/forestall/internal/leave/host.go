@@ -24,11 +24,12 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/internal/file/durable"
 	"github.com/forestall/forestall/internal/install/inventory"
+	"github.com/forestall/forestall/internal/install/setup"
 	"github.com/forestall/forestall/internal/net/tlsx"
 )
 
 const (
-	configDir    = "/etc/forestall"
+	configDir    = setup.ConfigDir
 	agentConfig  = configDir + "/agent.yaml"
 	serverConfig = configDir + "/server.yaml"
 	archiveDir   = "/var/lib/forestall-left"
