@@ -285,10 +285,10 @@ func (m *member) removeServer(ctx context.Context, _ options) error {
 
 // revokeLogin comes last, because this command may be using the login.
 func (m *member) revokeLogin(ctx context.Context, _ options) error {
-	name := "root-" + m.Host
 	return m.persist(ctx, "the login was not revoked", func(ctx context.Context) error {
 		list, err := m.c.ListTokens(ctx, &forestallpb.ListTokensRequest{})
-		if !slices.ContainsFunc(list.GetTokens(), func(t *forestallpb.JoinToken) bool { return t.GetId() == name && t.GetRole() != forestall.Revoked }) {
+		name := loginOf(list.GetTokens(), m.Host)
+		if name == "" {
 			return err
 		}
 		if _, err = m.c.RevokeToken(ctx, &forestallpb.RevokeTokenRequest{Id: name, RequestId: rand.Text()}); err == nil {
@@ -296,4 +296,14 @@ func (m *member) revokeLogin(ctx context.Context, _ options) error {
 		}
 		return err
 	})
+}
+
+// loginOf returns the name of the login that forestall join has created for a host, or "" if none is valid.
+func loginOf(tokens []*forestallpb.JoinToken, host string) string {
+	for _, t := range tokens {
+		if t.GetCreatedBy() == "host "+host && t.GetRole() == "admin" {
+			return t.GetId()
+		}
+	}
+	return ""
 }
