@@ -39,6 +39,7 @@ type reach struct {
 	policy   forestall.OnFailure
 	metered  bool                 // routers parse the protocol, so a connection without new bytes is idle
 	replicas []forestall.Resource // other members of a group that holds data
+	listen   *forestall.ListenSpec
 
 	// path is true for a node whose probes have passed, and false for a firewalled node.
 	path        map[forestall.NodeID]bool
@@ -83,6 +84,7 @@ func (r *reach) describe(m forestall.Resource, spec forestall.GroupSpec, members
 	r.runningWorker = (m.IsActive() || m.Role == forestall.RoleStandby && m.Tier == forestall.Hot) && spec.IsWorker()
 	r.startLimit = spec.StartLimit()
 	l := spec.Listen
+	r.listen = l
 	r.metered = l != nil && l.Protocol != "" && l.Protocol != forestall.ProtocolTCP && l.TLS != forestall.TLSPass
 	r.routed, r.restartable = m.IsActive(), !can.HoldsData && !can.Unmanaged && can.Migration == nil
 	r.multi, r.drain, r.standsIn = spec.WriterPolicy == forestall.Multi, spec.Policy.DrainTimeout, mayStandIn(m, &spec, &can, members)
@@ -132,6 +134,28 @@ func (r *resource) blocked(e, previous forestall.Evidence) bool {
 	}
 	_, firewalled := r.path[e.Vantage]
 	return firewalled
+}
+
+// blockedFrom returns Observation.BlockedFrom. It lists only the nodes that would need the standby after a
+// takeover, which are those with a router or a copy of its data.
+func (s *Store) blockedFrom(r *resource, seen *scheduler.Observation, now time.Time) (nodes []forestall.NodeID) {
+	if !r.standby || !seen.PassesFrom(r.owner) || seen.ReachedFromOthers(r.owner) {
+		return nil
+	}
+	for n, open := range r.path {
+		if !open && !s.node(n).notReporting(now) {
+			nodes = append(nodes, n)
+		}
+	}
+	noConnection := seen.Failure == forestall.ProbeNoConnection || seen.Failure == forestall.ProbeRefused
+	if noConnection && now.Sub(r.failingSince) >= r.tolerance() {
+		nodes = append(nodes, seen.FailingFrom...)
+	}
+	slices.Sort(nodes)
+	return slices.DeleteFunc(slices.Compact(nodes), func(n forestall.NodeID) bool {
+		routes := r.listen != nil && (len(r.listen.Nodes) == 0 || slices.Contains(r.listen.Nodes, n))
+		return !routes && !slices.ContainsFunc(r.replicas, func(m forestall.Resource) bool { return m.Node == n })
+	})
 }
 
 // Dials returns the addresses, by resource, that the leader should check with a TCP

@@ -129,3 +129,40 @@ func TestAgentRestartDoesNotConfirmProbeThatNeverPassed(t *testing.T) {
 		}
 	}
 }
+
+func TestStandbyBehindFirewallIsBlocked(t *testing.T) {
+	db := pair{state{resources: []forestall.Resource{
+		{ID: "shop-1", Group: "shop", Node: "west-1", Role: forestall.RoleStandby, Address: "standby:5432"},
+		{ID: "shop-2", Group: "shop", Node: "east-1", Role: forestall.RoleWriter},
+	}}}
+	// Each case lists the nodes whose probes of the standby pass (+) or cannot connect (-), before and after a change.
+	const open, closed = "+west-1 +east-1 +east-2", "+west-1 -east-1 -east-2"
+	for name, c := range map[string]struct {
+		before, after string
+		seconds       int
+		want          string
+	}{
+		"from the start":   {closed, closed, 15, "[east-1 east-2]"},
+		"added later":      {open, closed, 15, "[east-1 east-2]"},
+		"a short outage":   {open, closed, 1, "[]"},
+		"removed":          {closed, open, 1, "[]"},
+		"one node reaches": {open, "+west-1 -east-1 +east-2", 15, "[]"},
+		"it is down":       {open, "-west-1 -east-1 -east-2", 15, "[]"},
+	} {
+		s, got := newStore(t), ""
+		for i := range 15 + c.seconds {
+			s.Tick(db, at(i))
+			for _, f := range strings.Fields([]string{c.before, c.after}[i/15]) {
+				e := probe(at(i), float64(strings.IndexByte("+-", f[0])))
+				if e.Signal = "probe." + forestall.DefaultProbeName; e.Value > 0 {
+					e.Failure = forestall.ProbeNoConnection
+				}
+				s.Report(forestall.NodeID(f[1:]), at(i), []forestall.Evidence{e}, nil, nil)
+			}
+			got = fmt.Sprint(s.View(db, at(i)).Seen["shop-1"].BlockedFrom)
+		}
+		if got != c.want {
+			t.Errorf("%s: blocked from %s, want %s", name, got, c.want)
+		}
+	}
+}

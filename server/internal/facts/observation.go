@@ -32,6 +32,8 @@ type Observation struct {
 	FailingFrom  []forestall.NodeID `json:"failing_from,omitempty"`
 	PassingFrom  []forestall.NodeID `json:"passing_from,omitempty"`
 	FailingSince time.Time          `json:"failing_since,omitzero"`
+	// BlockedFrom lists the nodes that cannot connect to a standby whose probes pass only on its own node.
+	BlockedFrom []forestall.NodeID `json:"blocked_from,omitempty"`
 	// Failure is the most specific way in which the probes fail, and FailureWhy describes it.
 	Failure    forestall.ProbeFailure `json:"failure,omitempty"`
 	FailureWhy string                 `json:"failure_why,omitempty"`

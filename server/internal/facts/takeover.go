@@ -90,6 +90,8 @@ func readiness(d Destination) Finding {
 		return Finding{Why: id + " " + d.Seen.Service.Describe()}
 	case d.fails() && slices.ContainsFunc(d.Seen.FailingFrom, d.credits):
 		return Finding{Why: "probes of " + id + " fail from " + Names(d.Seen.FailingFrom)}
+	case !failover && len(d.Seen.BlockedFrom) > 0: // after a failure, serving its own host's clients is better than nothing
+		return Finding{Why: Names(d.Seen.BlockedFrom) + " cannot connect to " + id}
 	case failover && d.Spec.WriterPolicy != forestall.Multi && d.Runs():
 		// A standby cannot be ready without its primary. Had it stopped replicating earlier, it would
 		// have been marked unready.

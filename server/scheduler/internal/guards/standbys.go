@@ -112,7 +112,7 @@ func drawbacks(k *situation.Group, p situation.Proposal) (n int) {
 	if p.Kind != forestall.Drill {
 		n += 2*situation.Count(k.TakeoverRank(p.Kind, m.Node, m.ID) == situation.CheckFailed) + situation.Count(k.Condition(m).Replication == facts.Stalled)
 	}
-	return n + situation.Count(m.Seen != nil && m.Seen.Mismatch != "")
+	return n + situation.Count(m.Seen != nil && m.Seen.Mismatch != "") + situation.Count(m.Seen != nil && len(m.Seen.BlockedFrom) > 0)
 }
 
 // Usable reports whether a failover could activate standby m now.

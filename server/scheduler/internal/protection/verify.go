@@ -60,6 +60,9 @@ func (s Survey) verifyDestination(in *situation.Snapshot, o outcome) forestall.P
 		p.CheckedAt = supply.CheckedAt
 		return p
 	}
+	if blocked, ok := unreachedStandby(k, o.target.Resource); ok {
+		return blocked
+	}
 	c, checked := in.TakeoverCheck(node, o.target.Resource)
 	source, _ := in.TakeoverCheck(k.Source.Node, o.target.Resource)
 	switch {
@@ -78,6 +81,22 @@ func (s Survey) verifyDestination(in *situation.Snapshot, o outcome) forestall.P
 	}
 	p.CheckedAt = c.At
 	return p
+}
+
+// unreachedStandby returns the status of a group whose running standby no other host reaches, and otherwise false.
+func unreachedStandby(k *situation.Group, id forestall.ResourceID) (forestall.Protection, bool) {
+	const guard = "destination-ready"
+	for _, m := range k.Standbys {
+		switch {
+		case m.ID != id || m.Seen == nil || !m.Seen.PassesFrom(m.Node) || m.Seen.ReachedFromOthers(m.Node):
+		case len(m.Seen.BlockedFrom) > 0:
+			return unprotected(guard, fmt.Sprintf("%s cannot connect to the standby %s at %s", facts.Names(m.Seen.BlockedFrom), m.ID, m.Address),
+				fmt.Sprintf("allow that port in the firewall of %s, and check that the standby listens on that address", m.Node)), true
+		case k.In.Now.Sub(m.PhaseSince) < settleWithin && k.Source != nil && k.Source.Seen.ReachedFromOthers(k.Source.Node):
+			return pending(unprotected(guard, fmt.Sprintf("no other node has reached %s yet", m.ID), "wait a few seconds")), true
+		}
+	}
+	return forestall.Protection{}, false
 }
 
 // finding returns the status for a text of the form "problem; remedy". Several such lines stay together.
