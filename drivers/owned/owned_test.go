@@ -377,3 +377,22 @@ func FuzzStateFileRoundTrip(f *testing.F) {
 		}
 	})
 }
+
+func TestDirectoryOfReleasedProcessIsNotReused(t *testing.T) {
+	p := PlaceOf(refIn(t).Dir)
+	if err := testFile.CheckUnused(p); err != nil {
+		t.Fatal(err)
+	}
+	released := exec.CommandContext(t.Context(), "sleep", "60")
+	released.Env = []string{p.Marker()}
+	if err := released.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = released.Wait() }) // the context kills it
+	for q, _ := procset.Look(released.Process.Pid); !q.Bears(p.Marker()); { // until its exec has finished
+		time.Sleep(time.Millisecond)
+	}
+	if err := testFile.CheckUnused(p); !errors.Is(err, forestall.ErrRefused) {
+		t.Errorf("a directory whose marker a process has: %v", err)
+	}
+}

@@ -15,6 +15,7 @@ import (
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/internal/file/durable"
 	"github.com/forestall/forestall/internal/file/kept"
+	"github.com/forestall/forestall/internal/host/procset"
 )
 
 // Entry holds the fields common to all state files. A driver's record type embeds it.
@@ -91,16 +92,27 @@ func (Book[R, P]) read(path string) (r R, content []byte, err error) {
 	return r, content, nil
 }
 
-// CheckUnused rejects a directory that has data but no state file, such as that of a released
+// CheckUnused rejects a directory that has data or processes but no state file, such as that of a released
 // server. Call it before Admit: once there is a state file, the rollback of the failed task would
 // stop that server and delete its configuration.
 func (b Book[R, P]) CheckUnused(p Place) error {
+	if b.In(p) {
+		return nil
+	}
+	used := func(path string) error {
+		return fmt.Errorf("%s belongs to a server that Forestall does not manage, and was left unchanged; the next attempt uses another directory: %w", path, forestall.ErrRefused)
+	}
 	for _, path := range []string{p.Data(), p.Conf()} { // a released server may keep its data elsewhere
-		if _, err := os.Lstat(path); err == nil && !b.In(p) {
-			return fmt.Errorf("%s belongs to a server that Forestall does not manage, and was left unchanged; the next attempt uses another directory: %w", path, forestall.ErrRefused)
+		if _, err := os.Lstat(path); err == nil {
+			return used(path)
 		}
 	}
-	return nil
+	marker := p.Marker() // an adopted server that the agent has restarted keeps it after its release
+	marked, err := procset.Find(func(q procset.Proc) bool { return q.Bears(marker) })
+	if len(marked) > 0 {
+		return used(p.String())
+	}
+	return err
 }
 
 // CheckFence rejects the fence that rolls back a Provision which CheckUnused has rejected. It would stop

@@ -18,9 +18,10 @@ import (
 )
 
 // environmentFile holds the environment of a released instance, including that of process.env_file.
+// A released standby's is empty.
 const environmentFile = "released.env"
 
-// released reports whether dir belongs to an instance that systemd runs now.
+// released reports whether dir belongs to an instance that was released.
 func released(dir string) bool {
 	p := owned.PlaceOf(dir)
 	_, err := os.Stat(p.At(environmentFile))
@@ -41,6 +42,9 @@ func (d *Driver) Release(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 	if ref.Role != forestall.RoleWriter && ref.Role != forestall.RoleServing && (ref.Role != "" || !r.Serving) {
 		if !r.SyncedAt.IsZero() || r.Serving && ref.Spec.WriterPolicy == forestall.Single { // frozen, or a replaced writer
 			err = d.stop(ctx, ref, r)
+		}
+		if err == nil {
+			err = standalone.WriteEnvironment(p.At(environmentFile), nil)
 		}
 		res.Message = fmt.Sprintf("standby at %s, data in %s; it has no unit, and does not start at boot", res.Address, p.Data())
 	} else {
