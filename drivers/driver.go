@@ -61,6 +61,8 @@ type Ref struct {
 	Lossless bool
 	// InMaintenance is set for Reload while maintenance applies to a database's primary.
 	InMaintenance bool
+	// Copies is set for the Reload of a database's primary. It lists all resources of the group, or none if they are unknown.
+	Copies []forestall.ResourceID
 }
 
 // Report calls Progress if it is set.

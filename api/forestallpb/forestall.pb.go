@@ -8463,6 +8463,7 @@ type AssignedResource struct {
 	Own                   bool                   `protobuf:"varint,3,opt,name=own,proto3" json:"own,omitempty"`                                                                    // true if the resource runs on this node; otherwise the node only probes it
 	RestartWithoutServers bool                   `protobuf:"varint,4,opt,name=restart_without_servers,json=restartWithoutServers,proto3" json:"restart_without_servers,omitempty"` // the agent restarts it if it exits while no leader responds
 	InMaintenance         bool                   `protobuf:"varint,5,opt,name=in_maintenance,json=inMaintenance,proto3" json:"in_maintenance,omitempty"`                           // an operator has turned on maintenance for this primary of a database
+	Copies                []string               `protobuf:"bytes,6,rep,name=copies,proto3" json:"copies,omitempty"`                                                               // for a database's primary, the IDs of all resources of its group
 	unknownFields         protoimpl.UnknownFields
 	sizeCache             protoimpl.SizeCache
 }
@@ -8530,6 +8531,13 @@ func (x *AssignedResource) GetInMaintenance() bool {
 		return x.InMaintenance
 	}
 	return false
+}
+
+func (x *AssignedResource) GetCopies() []string {
+	if x != nil {
+		return x.Copies
+	}
+	return nil
 }
 
 type Task struct {
@@ -10790,13 +10798,14 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x04role\x18\x03 \x01(\tR\x04role\x12\x14\n" +
 	"\x05phase\x18\x04 \x01(\tR\x05phase\x12\x16\n" +
 	"\x06failed\x18\x05 \x01(\bR\x06failed\x12\x18\n" +
-	"\adelayed\x18\x06 \x01(\bR\adelayed\"\xcb\x01\n" +
+	"\adelayed\x18\x06 \x01(\bR\adelayed\"\xe3\x01\n" +
 	"\x10AssignedResource\x122\n" +
 	"\bresource\x18\x01 \x01(\v2\x16.forestall.v1.ResourceR\bresource\x12\x12\n" +
 	"\x04spec\x18\x02 \x01(\fR\x04spec\x12\x10\n" +
 	"\x03own\x18\x03 \x01(\bR\x03own\x126\n" +
 	"\x17restart_without_servers\x18\x04 \x01(\bR\x15restartWithoutServers\x12%\n" +
-	"\x0ein_maintenance\x18\x05 \x01(\bR\rinMaintenance\"\xde\x05\n" +
+	"\x0ein_maintenance\x18\x05 \x01(\bR\rinMaintenance\x12\x16\n" +
+	"\x06copies\x18\x06 \x03(\tR\x06copies\"\xde\x05\n" +
 	"\x04Task\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x12\n" +

@@ -72,6 +72,8 @@ type record struct {
 	SlotCopies map[string]uint64 `json:"slot_copies,omitempty"`
 	// Slots is the value of postgres.slots that was last applied.
 	Slots []string `json:"slots,omitempty"`
+	// CopySlots lists the slots of the group's resources, and those of removed ones until they are dropped.
+	CopySlots []string `json:"copy_slots,omitempty"`
 	// StaleSlots is true if the server may have logical slots from its time as primary.
 	StaleSlots bool `json:"stale_slots,omitempty"`
 	// RestoredIn is the epoch in which the data was last replaced with a backup.

@@ -151,7 +151,7 @@ func (s *server) applySpec(ctx context.Context, postmaster procset.Proc, c *pgx.
 		err = errors.Join(err, s.forgetVolumes(linkedVolumes(s.dir.Data())))
 	}
 	if s.r.Writer {
-		err = errors.Join(err, renumberEpochTable(ctx, c), s.checkImportedEpoch(ctx, c))
+		err = errors.Join(err, renumberEpochTable(ctx, c), s.checkImportedEpoch(ctx, c), s.dropAbandonedSlots(ctx, c))
 	}
 	return err
 }

@@ -45,6 +45,31 @@ func (s *server) keepSlots(ctx context.Context, c *pgx.Conn, standby bool) error
 	return nil
 }
 
+// dropAbandonedSlots drops the slots of resources that have left the group. A standby drops its own slot, but
+// not if its host is lost. A slot that was never listed is kept, because its standby may be new or released.
+func (s *server) dropAbandonedSlots(ctx context.Context, c *pgx.Conn) error {
+	var keep []string
+	for _, id := range s.ref.Copies {
+		keep = append(keep, slotName(id))
+	}
+	if len(keep) == 0 || slices.Equal(keep, s.r.CopySlots) {
+		return nil
+	}
+	abandoned := slices.DeleteFunc(slices.Clone(s.r.CopySlots), func(name string) bool { return slices.Contains(keep, name) })
+	var remaining []string // a slot stays active until its WAL sender times out
+	_, err := c.Exec(ctx, "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = ANY($1::text[]) AND NOT active", abandoned)
+	if err == nil {
+		err = c.QueryRow(ctx, "SELECT array(SELECT slot_name::text FROM pg_replication_slots WHERE slot_name = ANY($1::text[]) ORDER BY 1)", abandoned).Scan(&remaining)
+	}
+	if err != nil {
+		return fmt.Errorf("drop the replication slots of removed standbys: %w", err)
+	}
+	if keep = append(keep, remaining...); slices.Equal(keep, s.r.CopySlots) {
+		return nil
+	}
+	return s.change(func(r *record) { r.CopySlots = keep })
+}
+
 // advanceSlots moves a standby's slots up to those of its source. While the source is
 // unreachable, they stay where they are.
 func advanceSlots(ctx context.Context, ref drivers.Ref, source string, standby *pgx.Conn) error {

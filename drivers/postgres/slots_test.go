@@ -28,6 +28,29 @@ func (b *bench) checkSwitchover(t *testing.T, primary, standby drivers.Ref) (dri
 	return b.Try(t, (*Driver).Prepare, primary)
 }
 
+func TestPrimaryDropsSlotOfLostStandby(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	primary, standby := b.pair(t)
+	must(t, primary, "SELECT pg_create_physical_replication_slot('"+slotName("released")+"', true)")
+	const slots = "SELECT string_agg(slot_name, ' ' ORDER BY slot_name = 'forestall_released') FROM pg_replication_slots"
+	check := func(when, want string, copies ...forestall.ResourceID) {
+		t.Helper()
+		primary.Copies = copies
+		b.reloadAll(t, primary)
+		if got := must(t, primary, slots); got != want {
+			t.Errorf("%s: slots %q, want %q", when, got, want)
+		}
+	}
+	both := slotName(standby.Resource) + " " + slotName("released")
+	check("listed", both, primary.Resource, standby.Resource)
+	check("removed, but still connected", both, primary.Resource)
+	crash(t, standby)
+	awaitSQL(t, primary, "SELECT bool_or(active) FROM pg_replication_slots", "f")
+	check("the leader lists no copies", both)
+	check("removed", slotName("released"), primary.Resource)
+}
+
 func TestDeclaredSlotSurvivesFailover(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)

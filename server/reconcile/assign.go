@@ -58,6 +58,8 @@ type AssignedResource struct {
 	RestartWithoutServers bool
 	// InMaintenance is true for a database's primary while an operator's maintenance applies to it.
 	InMaintenance bool
+	// Copies is set for a database's primary. It has the IDs of all resources of its group, separated by spaces.
+	Copies string
 }
 
 // AssignedGroup is what a node needs to route to a group or to contact its members.

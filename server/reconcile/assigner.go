@@ -5,6 +5,7 @@ import (
 	"maps"
 	"reflect"
 	"slices"
+	"strings"
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/server/fsm"
@@ -236,7 +237,10 @@ func (a *Assigner) updateGroup(s fsm.State, id forestall.GroupID) {
 		if r.Revision != g.Revisions.Latest {
 			spec = new(g.SpecFor(r))
 		}
-		cached, nodes := old.resource(r, spec, restartsWithoutServers(g, r, a.holds), primaryInMaintenance(g, r, a.holds)), []forestall.NodeID{r.Node}
+		cached, nodes := old.resource(AssignedResource{
+			Resource: r, Spec: spec, Copies: copiesOf(g, r, resources),
+			RestartWithoutServers: restartsWithoutServers(g, r, a.holds), InMaintenance: primaryInMaintenance(g, r, a.holds),
+		}), []forestall.NodeID{r.Node}
 		if r.Address != "" {
 			if cached.probingNodes == nil || g.Spec.Confined || old.spec.Confined {
 				cached.probingNodes = a.pool.selectFor(&r, c.spec)
@@ -290,19 +294,35 @@ func (c cachedGroup) update(s fsm.State, g forestall.Group, resources []forestal
 	return next
 }
 
-// resource returns the cache entry for r, reusing the parts that are still valid.
-func (c cachedGroup) resource(r forestall.Resource, spec *forestall.GroupSpec, restart, maintenance bool) (next cachedResource) {
+// resource returns the cache entry for want, reusing the parts that are still valid.
+func (c cachedGroup) resource(want AssignedResource) (next cachedResource) {
+	r := &want.Resource
 	r.Index, r.Positions = 0, forestall.StandbyPositions{}
 	for _, old := range c.resources {
 		if old.Resource.ID == r.ID && old.Resource.Node == r.Node && old.Resource.Environment == r.Environment {
 			next = old
 		}
 	}
-	if next.AssignedResource == nil || next.Resource != r || next.Spec != reuse(next.Spec, spec) ||
-		next.RestartWithoutServers != restart || next.InMaintenance != maintenance {
-		next.AssignedResource = &AssignedResource{Resource: r, Spec: spec, RestartWithoutServers: restart, InMaintenance: maintenance}
+	if old := next.AssignedResource; old != nil && old.Resource == *r {
+		same := want
+		if same.Spec = reuse(old.Spec, want.Spec); same == *old {
+			return next
+		}
 	}
+	next.AssignedResource = new(want)
 	return next
+}
+
+// copiesOf returns AssignedResource.Copies for r.
+func copiesOf(g forestall.Group, r forestall.Resource, group []forestall.Resource) string {
+	if r.Role != forestall.RoleWriter || !g.Spec.Capabilities().HoldsData {
+		return ""
+	}
+	ids := make([]string, len(group))
+	for i, m := range group {
+		ids[i] = string(m.ID)
+	}
+	return strings.Join(ids, " ")
 }
 
 // reuse returns old if next has the same content, so that callers can detect

@@ -28,6 +28,8 @@ type Assigned struct {
 	// RestartWithoutServers lets the agent restart the resource while no leader responds.
 	RestartWithoutServers bool
 	maintenance           bool // turned on by an operator
+	// Copies is drivers.Ref.Copies.
+	Copies []forestall.ResourceID
 
 	declared *forestall.GroupSpec // Spec before this node restricted it, or nil
 	encoded  []byte               // the spec as received
@@ -194,6 +196,9 @@ func decode(m *forestallpb.Assignment, decoded map[string]*forestall.GroupSpec) 
 	for _, r := range m.GetResources() {
 		one := Assigned{Resource: convert.FromResource(r.GetResource()), Own: r.GetOwn(), RestartWithoutServers: r.GetRestartWithoutServers(), encoded: r.GetSpec()}
 		one.maintenance = r.GetInMaintenance()
+		for _, id := range r.GetCopies() {
+			one.Copies = append(one.Copies, forestall.ResourceID(id))
+		}
 		if spec := decoded[string(r.GetSpec())]; spec != nil {
 			one.Spec = *spec
 		} else if err := json.Unmarshal(r.GetSpec(), &one.Spec); err != nil {

@@ -82,7 +82,7 @@ func (w *Watcher) keepConfigured(ctx context.Context) {
 			continue
 		}
 		ref := as.Ref(w.cfg.Dir, w.cfg.Address)
-		ref.InMaintenance = as.InMaintenance()
+		ref.InMaintenance, ref.Copies = as.InMaintenance(), as.Copies
 		state := w.cfg.Runner.Reload(ctx, w.driver, ref, check.ready && check.tasks == w.cfg.Runner.Effect(w.id).Ended)
 		if state == nil {
 			continue

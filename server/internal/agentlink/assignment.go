@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -173,6 +174,7 @@ func (e *assignmentEncoder) addResources(m *forestallpb.Assignment, resources []
 		e.specs[key] = spec
 		m.Resources = append(m.Resources, &forestallpb.AssignedResource{
 			Resource: convert.Resource(r), Spec: spec, Own: r.Node == node, RestartWithoutServers: assigned.RestartWithoutServers, InMaintenance: assigned.InMaintenance,
+			Copies: strings.Fields(assigned.Copies),
 		})
 	}
 }
