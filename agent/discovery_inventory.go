@@ -1,13 +1,18 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"os"
+	"slices"
+	"time"
 
+	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/internal/host/listeners"
 	"github.com/forestall/forestall/internal/host/procset"
 	"github.com/forestall/forestall/internal/spec/discovered"
+	httpprobe "github.com/forestall/forestall/probes/http"
 )
 
 // unitDescriber is implemented by the systemd driver.
@@ -42,6 +47,22 @@ func (a *Agent) describeHost(ctx context.Context, q discovered.Query) (inv disco
 		inv.Unit.Unusable = q.Unit + " belongs to the host, so it cannot move to another one"
 	} else if denied := a.permit(discovered.Spec("discovered", discovered.Finding{Type: discovered.Unit, Name: q.Unit, Node: a.self()})); denied != nil {
 		inv.Unit = discovered.UnitState{Installed: inv.Unit.Installed, Running: inv.Unit.Running, Unusable: denied.Error()}
+	} else if inv.Unit.Running {
+		inv.Unit.HTTP = a.servesPages(ctx, q, inv.Findings)
 	}
 	return inv, err
+}
+
+// servesPages reports whether the queried unit passes discovered.PageCheck in half of a probe's timeout. A slower
+// page would cause false failures.
+func (a *Agent) servesPages(ctx context.Context, q discovered.Query, findings []discovered.Finding) bool {
+	for _, f := range findings {
+		if f.Node, f.Port = a.self(), cmp.Or(q.Port, f.Port); f.Name == q.Unit && !f.Database() && slices.Contains(f.Ports, f.Port) {
+			check := discovered.PageCheck()
+			check.Timeout = forestall.Duration(500 * time.Millisecond)
+			_, err := httpprobe.Check(ctx, f.Address(), check)
+			return err == nil
+		}
+	}
+	return false
 }

@@ -69,7 +69,12 @@ func (b *builder) service() error {
 		b.note("It listens on no TCP port, so it gets no router, and only its process is checked.")
 		return nil
 	}
-	b.note("The only check is a TCP connect to port %d; add probes to the spec to detect a hung service.", port)
+	if len(selectHosts(running, func(h Host) bool { return h.Unit.HTTP })) == len(running) {
+		spec.Probes = []forestall.ProbeSpec{{Name: "page", Type: "http", HTTP: new(PageCheck())}}
+		b.note("It is checked with GET / on port %d; if it has a health page, put that path in the spec.", port)
+	} else {
+		b.note("The only check is a TCP connect to port %d; add probes to the spec to detect a hung service.", port)
+	}
 	first := min(port+1, 65000)
 	if port < 1024 {
 		first = port + 8000

@@ -38,7 +38,7 @@ func (b *Backend) ResolveSoftware(ctx context.Context, spec forestall.GroupSpec)
 	}
 	ctx, cancel := context.WithTimeout(ctx, softwareWithin)
 	defer cancel()
-	return discovered.WithSoftware(spec, b.inventories(ctx, s, nodes, ""))
+	return discovered.WithSoftware(spec, b.inventories(ctx, s, nodes, discovered.Query{}))
 }
 
 // ProposeGroup implements an optional method of rpc.Backend.
@@ -53,11 +53,11 @@ func (b *Backend) ProposeGroup(ctx context.Context, r discovered.Request) (p dis
 	if g, exists := s.Group(r.ID); exists {
 		return b.existingGroup(ctx, s, g, r)
 	}
-	unit := ""
+	var q discovered.Query
 	if r.Database() == "" {
-		unit = r.Service()
+		q.Unit, q.Port = r.Service(), r.Port
 	}
-	fleet := discovered.Fleet{Hosts: b.inventories(ctx, s, slices.Collect(s.Nodes()), unit)}
+	fleet := discovered.Fleet{Hosts: b.inventories(ctx, s, slices.Collect(s.Nodes()), q)}
 	for g := range s.Groups() {
 		fleet.Ports = append(fleet.Ports, discovered.PortsOf(g.Spec, s.ResourcesOf(g.Spec.ID))...)
 	}
@@ -95,7 +95,7 @@ func (b *Backend) existingGroup(ctx context.Context, s fsm.State, g forestall.Gr
 	}
 	if adopt := g.Spec.Capabilities().Adopt; adopt != nil && len(g.Route.Endpoints) == 0 {
 		node, _ := s.Node(adopt.Node)
-		for _, f := range b.inventories(ctx, s, []forestall.Node{node}, "")[0].Findings {
+		for _, f := range b.inventories(ctx, s, []forestall.Node{node}, discovered.Query{})[0].Findings {
 			if f.Type == g.Spec.Driver && f.Port == adopt.Port {
 				p.Unit = f.Name
 			}
@@ -104,8 +104,9 @@ func (b *Backend) existingGroup(ctx context.Context, s fsm.State, g forestall.Gr
 	return p, nil
 }
 
-// inventories asks the nodes for their inventories, including the state of unit if it is not empty.
-func (b *Backend) inventories(ctx context.Context, s fsm.State, nodes []forestall.Node, unit string) []discovered.Host {
+// inventories asks the nodes for their inventories, including the state of the unit that q names.
+func (b *Backend) inventories(ctx context.Context, s fsm.State, nodes []forestall.Node, q discovered.Query) []discovered.Host {
+	q.Driver = discovered.InventoryDriver
 	ctx, cancel := context.WithTimeout(ctx, discoveryTimeout(ctx))
 	defer cancel()
 	hosts := make([]discovered.Host, len(nodes))
@@ -117,7 +118,7 @@ func (b *Backend) inventories(ctx context.Context, s fsm.State, nodes []forestal
 			continue
 		}
 		wg.Go(func() {
-			query, err := json.Marshal(discovered.Query{Driver: discovered.InventoryDriver, Unit: unit})
+			query, err := json.Marshal(q)
 			if err = cmp.Or(err, b.askAgent(ctx, node.ID, query, &h.Inventory)); err != nil {
 				h.Inventory, h.Problem = discovered.Inventory{}, err.Error()
 			}
