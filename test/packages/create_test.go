@@ -108,8 +108,26 @@ func TestProtectedServiceSurvivesHostLoss(t *testing.T) {
 	s.expectOutput("s2", "forestall protect nginx.service", "created", "if s1 is lost", ":8080")
 	s.expectOutput("s3", "forestall protect nginx", "group nginx unchanged")
 	s.await("s3", page, "page of s1")
-	s.powerOff("s1")
-	s.await("s3", page, "page of s[23]")
+	s.run("s1", "systemctl kill --signal STOP nginx") // the kernel still accepts its connections
+	s.await("s1", "forestall group describe nginx", `if s[23] is lost`)
+	active := regexp.MustCompile(`page of (s[23])`).FindStringSubmatch(s.run("s1", "%s", page))
+	if active == nil {
+		t.Fatal("no other host serves the page")
+	}
+	s.powerOff(active[1])
+	s.await("s1", page, "page of "+map[string]string{"s2": "s[13]", "s3": "s[12]"}[active[1]])
+}
+
+func TestCreateReportsWhatNeedsAnOperator(t *testing.T) {
+	s := threeHosts(t, systemd.Options{})
+	s.run("s1", "chmod 700 /var/lib/forestall-agent")
+	s.fails("s1", "forestall create redis cache --nodes s1,s2", "provisioning has failed 3 times")
+	s.run("s1", "chmod 711 /var/lib/forestall-agent")
+
+	s.run("s2", "nft 'add table inet f; add chain inet f in { type filter hook input priority 0; }; add rule inet f in iif eth0 tcp dport 6381 drop'")
+	s.fails("s1", "forestall create redis cache --nodes s1,s2", "allow that port in the firewall of s2")
+	s.run("s2", "nft delete table inet f")
+	s.expectOutput("s1", "forestall create redis cache --nodes s1,s2", `protection +protected`)
 }
 
 func TestProtectAdoptsPackagedDatabases(t *testing.T) {

@@ -2,6 +2,7 @@
 package create
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -200,13 +201,36 @@ func (j *job) submit(ctx context.Context, c *client.Client, p *forestallpb.Propo
 // Some of these are transient, such as a copy that fails once.
 const unprotectedFor = 20 * time.Second
 
+// maxAttempts is how often provisioning may fail before the wait ends. One failure is normal where a released
+// server still uses the directory of the first resource.
+const maxAttempts = 3
+
+// failedAttempts returns how often provisioning has failed in a row under the group's present spec.
+func failedAttempts(r *forestallpb.GetGroupResponse) (n int, lastError string) {
+	for _, o := range r.GetOperations() { // newest first
+		switch {
+		case o.GetKind() != string(forestall.PreProvision) || o.GetEndedAt() == nil:
+		case o.GetError() == "" || o.GetIndex() < r.GetGroup().GetIndex():
+			return n, lastError
+		default:
+			n, lastError = n+1, cmp.Or(lastError, "on "+o.GetNode()+": "+o.GetError())
+		}
+	}
+	return n, lastError
+}
+
 // await waits until a group is served and protected, and its passwords work.
 func (j *job) await(ctx context.Context, c *client.Client, id string) (g *forestallpb.Group, err error) {
 	advanced := time.Now()
 	err = operation.AwaitGroups(ctx, j.env, []string{id}, j.env.WaitLimit, "not protected", func(ctx context.Context, id string) (string, error) {
 		r, missing, err := apply.Unserved(ctx, c, id, false)
 		g = r.GetGroup()
+		attempts, failure := failedAttempts(r)
 		switch p := g.GetProtection(); {
+		case attempts == 1 && errors.Is(err, forestall.ErrRefused):
+			return "retrying after a failure " + failure, nil
+		case err == nil && attempts >= maxAttempts && p.GetState() != string(forestall.Protected):
+			return "", cli.Refusal(fmt.Sprintf("group %s is not protected: provisioning has failed %d times, last %s", id, attempts, failure))
 		case err != nil || missing != "":
 			advanced = time.Now()
 			return missing, err
@@ -219,7 +243,7 @@ func (j *job) await(ctx context.Context, c *client.Client, id string) (g *forest
 		case p.GetPending():
 			advanced = time.Now()
 		case time.Since(advanced) > unprotectedFor:
-			failure := render.LastError(r.GetOperations())
+			failure = render.LastError(r.GetOperations())
 			return "", cli.Refusal(fmt.Sprintf("group %s serves clients, but is not protected: %s\nto fix: %s", id, p.GetReason(), p.GetRemedy()) + format.If(failure != "", "\n"+failure))
 		}
 		progress := apply.ProtectionProgress(r)
