@@ -134,7 +134,7 @@ func (s *rejoiner) replace(ctx context.Context, cfg Config, parts Parts, damage 
 	if len(servers) == 0 {
 		return next, errors.New("no other server is known yet")
 	}
-	var options []grpc.DialOption
+	options := []grpc.DialOption{grpc.WithNoProxy()}
 	if parts.Dial != nil {
 		options = append(options, grpc.WithContextDialer(func(ctx context.Context, a string) (net.Conn, error) { return parts.Dial(ctx, "tcp", a) }))
 	}

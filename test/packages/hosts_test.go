@@ -10,7 +10,7 @@ import (
 )
 
 // TestSetupOnVariedHosts uses hosts with only IPv6 and privacy addresses, a strict umask, cloud-init's
-// environment, a firewall that drops UDP, and a clone.
+// environment, a proxy that is down, a firewall that drops UDP, and a clone.
 func TestSetupOnVariedHosts(t *testing.T) {
 	s := newPublicSite(t, servers...)
 	for i, host := range servers {
@@ -26,10 +26,12 @@ func TestSetupOnVariedHosts(t *testing.T) {
 		}
 		return out
 	}
-	join := regexp.MustCompile(`forestall join \S+`).FindString(prints("s1", "umask 077; forestall init --hosts 1", "(2001:db8::1)"))
+	const proxy = "https_proxy=http://127.0.0.1:3128"
+	s.run("s1", "mkdir -p /etc/forestall; echo %s > /etc/forestall/server.env", proxy)
+	join := regexp.MustCompile(`forestall join \S+`).FindString(prints("s1", "umask 077; "+proxy+" forestall init --hosts 1", "(2001:db8::1)"))
 	prints("s1", "setpriv --reuid forestall-workload test -x /var/lib/forestall-agent/resources; echo accessible", "accessible")
-	prints("s2", "unset HOME; "+join, "(2001:db8::2)")
-	prints("s2", "unset HOME; forestall status", "leader")
+	prints("s2", "unset HOME; "+proxy+" "+join, "(2001:db8::2)")
+	prints("s2", "unset HOME; "+proxy+" forestall status", "leader")
 	prints("s2", "HOME=/nonexistent setpriv --reuid nobody forestall status", "with sudo")
 
 	s.run("s2", "nft 'add table inet f; add chain inet f in { type filter hook input priority 0; }; add rule inet f in iif eth0 meta l4proto udp drop'")

@@ -18,5 +18,6 @@ for role in server agent; do
 		echo "forestall-$role still runs the previous release. On one host at a time, servers first, run: systemctl restart forestall-$role"
 	elif [ -e "/etc/forestall/$role.yaml" ]; then
 		echo "forestall-$role is configured but stopped. To start it, run: systemctl enable --now forestall-$role"
+		[ "$role" = agent ] || echo "If this host made the daily snapshots, also run: systemctl enable --now forestall-snapshot.timer"
 	fi
 done

@@ -110,6 +110,7 @@ func (p *Pool) open(addr string) (*grpc.ClientConn, error) {
 	redial.MaxDelay = 2 * time.Second // a server that was down for a long time may become the next leader
 	opts := []grpc.DialOption{
 		grpc.WithTransportCredentials(p.credentials),
+		grpc.WithNoProxy(), // HTTPS_PROXY is for receivers and single sign-on; Raft needs a direct path anyway
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(convert.MaxResponse)),
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: redial, MinConnectTimeout: 10 * time.Second}),
 	}

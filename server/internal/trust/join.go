@@ -75,7 +75,7 @@ func Join(ctx context.Context, cfg JoinConfig, options ...grpc.DialOption) error
 }
 
 func enroll(ctx context.Context, servers []string, config *tls.Config, req *forestallpb.EnrollRequest, options []grpc.DialOption) (*forestallpb.EnrollResponse, error) {
-	c, err := client.Dial(client.Config{Addresses: servers, TLS: config, Options: options})
+	c, err := client.Dial(client.Config{Addresses: servers, TLS: config, Options: append([]grpc.DialOption{grpc.WithNoProxy()}, options...)})
 	if err != nil {
 		return nil, err
 	}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
 
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/internal/spec/conf"
@@ -40,7 +41,9 @@ func Dial(c client.Context, retried func(string, error)) (*client.Client, error)
 		}
 		return nil, Usage(err)
 	}
-	cfg.Retried = retried
+	if cfg.Retried = retried; includesThisHost(c.Addresses) {
+		cfg.Options = append(cfg.Options, grpc.WithNoProxy())
+	}
 	return client.Dial(cfg)
 }
 

@@ -79,13 +79,23 @@ func (env *Env) describeTransportError(err error) error {
 		return err
 	}
 	servers := strings.Join(env.connected.Addresses, ", ")
-	switch e.Status.Code() {
-	case codes.Unavailable:
-		return transportError{fmt.Errorf("cannot reach a server at %s: %s", servers, trimTransportPrefix(e.Error())), e}
-	case codes.DeadlineExceeded:
-		return transportError{fmt.Errorf("no response within %s from %s", env.Timeout, servers), e}
+	lost := transportError{err, e}
+	switch code := e.Status.Code(); {
+	case code != codes.Unavailable && code != codes.DeadlineExceeded:
+		return err
+	case servers == "": // the command has made its own connection, and names its address
+		if specific, ok := errors.AsType[hintError](err); ok {
+			return WithHint(lost, specific.try)
+		}
+	case code == codes.Unavailable:
+		lost.error = fmt.Errorf("cannot reach a server at %s: %s", servers, trimTransportPrefix(e.Error()))
+	default:
+		lost.error = fmt.Errorf("no response within %s from %s", env.Timeout, servers)
 	}
-	return err
+	if usesProxy(env.connected.Addresses) {
+		return WithHint(lost, "the connection uses the proxy in HTTPS_PROXY; to connect directly, add the servers to NO_PROXY")
+	}
+	return lost
 }
 
 // trimTransportPrefix removes gRPC's wrapping from the message of a connection error.

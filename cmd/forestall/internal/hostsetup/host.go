@@ -88,6 +88,10 @@ func (h *host) command(cmd *cobra.Command, run func(ctx context.Context, args []
 			return cli.Usagef("this host does not run systemd; follow guides/install-manual.md in the manual")
 		}
 		setup.ResetUmask()
+		// The services do not inherit this shell's proxy, so the setup must work without it too.
+		if err := errors.Join(os.Unsetenv("HTTPS_PROXY"), os.Unsetenv("https_proxy")); err != nil {
+			return err
+		}
 		lock, err := durable.Lock(lockFile)
 		if err != nil {
 			return fmt.Errorf("another forestall init or forestall join is running on this host: %w", err)
