@@ -12,7 +12,7 @@ import (
 	"github.com/forestall/forestall/internal/host/listeners"
 	"github.com/forestall/forestall/internal/host/procset"
 	"github.com/forestall/forestall/internal/spec/discovered"
-	httpprobe "github.com/forestall/forestall/probes/http"
+	"github.com/forestall/forestall/probes"
 )
 
 // unitDescriber is implemented by the systemd driver.
@@ -53,15 +53,15 @@ func (a *Agent) describeHost(ctx context.Context, q discovered.Query) (inv disco
 	return inv, err
 }
 
-// servesPages reports whether the queried unit passes discovered.PageCheck in half of a probe's timeout. A slower
+// servesPages reports whether the queried unit passes discovered.PageProbe in half of a probe's timeout. A slower
 // page would cause false failures.
 func (a *Agent) servesPages(ctx context.Context, q discovered.Query, findings []discovered.Finding) bool {
 	for _, f := range findings {
 		if f.Node, f.Port = a.self(), cmp.Or(q.Port, f.Port); f.Name == q.Unit && !f.Database() && slices.Contains(f.Ports, f.Port) {
-			check := discovered.PageCheck()
-			check.Timeout = forestall.Duration(500 * time.Millisecond)
-			_, err := httpprobe.Check(ctx, f.Address(), check)
-			return err == nil
+			spec := discovered.PageProbe()
+			spec.Timeout = forestall.Duration(500 * time.Millisecond)
+			probe := a.parts.Probes[spec.Type]
+			return probe != nil && probe(ctx, probes.Target{Address: f.Address(), Spec: spec}).Verdict == probes.Pass
 		}
 	}
 	return false

@@ -17,9 +17,11 @@ type Query struct {
 	Port   int    `json:"port,omitempty"` // its port, if the operator has selected one
 }
 
-// PageCheck returns the request with which a web service is detected, and then probed. Any response but a
+// PageProbe returns the probe with which a web service is detected, and then checked. Any response but a
 // server error shows that the service works, because the path / may need a login or a host name.
-func PageCheck() forestall.HTTPCheck { return forestall.HTTPCheck{Path: "/", Statuses: "200-499"} }
+func PageProbe() forestall.ProbeSpec {
+	return forestall.ProbeSpec{Name: "page", Type: "http", HTTP: &forestall.HTTPCheck{Path: "/", Statuses: "200-499"}}
+}
 
 // Inventory describes what a host offers to a new group.
 type Inventory struct {
@@ -37,7 +39,7 @@ type UnitState struct {
 	Unusable  string `json:"unusable,omitempty"` // why the systemd driver would reject it
 	Data      string `json:"data,omitempty"`     // a file or directory in which it evidently keeps data
 	Package   string `json:"package,omitempty"`  // the Debian package of its program
-	HTTP      bool   `json:"http,omitempty"`      // it passes PageCheck
+	HTTP      bool   `json:"http,omitempty"`      // it passes PageProbe
 }
 
 // Host is a node with its inventory.

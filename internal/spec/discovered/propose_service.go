@@ -70,7 +70,7 @@ func (b *builder) service() error {
 		return nil
 	}
 	if len(selectHosts(running, func(h Host) bool { return h.Unit.HTTP })) == len(running) {
-		spec.Probes = []forestall.ProbeSpec{{Name: "page", Type: "http", HTTP: new(PageCheck())}}
+		spec.Probes = []forestall.ProbeSpec{PageProbe()}
 		b.note("It is checked with GET / on port %d; if it has a health page, put that path in the spec.", port)
 	} else {
 		b.note("The only check is a TCP connect to port %d; add probes to the spec to detect a hung service.", port)
