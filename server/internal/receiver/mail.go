@@ -80,13 +80,34 @@ func composeMail(o mailOptions, m Message) (*mail.Msg, error) {
 	return msg, errors.Join(msg.From(o.from), msg.To(o.to...))
 }
 
-// sendMail logs in only over TLS with a verified certificate. Without a login, a CA or tls=required it uses
-// STARTTLS if the server offers it, and accepts any certificate: the alternative would be plain text (RFC 7435).
+// sendMail sends one mail to all recipients. If the server refuses some of them, each gets its own.
 func sendMail(ctx context.Context, t Target, u *url.URL, m Message) error {
 	o, err := parseMail(u)
 	if err != nil {
 		return err
 	}
+	err = deliverMail(ctx, t, u, o, m)
+	if refusal, ok := errors.AsType[*mail.SendError](err); !ok || refusal.Reason != mail.ErrSMTPRcptTo || len(o.to) == 1 {
+		return err
+	}
+	recipients := o.to
+	var failures []error
+	for _, to := range recipients {
+		o.to = []string{to}
+		if err := deliverMail(ctx, t, u, o, m); err != nil {
+			failures = append(failures, err)
+		}
+	}
+	if len(failures) == 0 || len(failures) == len(recipients) {
+		return errors.Join(failures...)
+	}
+	// A retry would repeat the mail for the others, and delay their next one.
+	return &Failure{Reason: "only some recipients got the mail: " + failures[0].Error(), Rejected: true}
+}
+
+// deliverMail logs in only over TLS with a verified certificate. Without a login, a CA or tls=required it uses
+// STARTTLS if the server offers it, and accepts any certificate: the alternative would be plain text (RFC 7435).
+func deliverMail(ctx context.Context, t Target, u *url.URL, o mailOptions, m Message) error {
 	msg, err := composeMail(o, m)
 	if err != nil {
 		return err

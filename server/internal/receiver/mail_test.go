@@ -105,3 +105,20 @@ func TestMailKeepsUsersTextOutOfItsHeaders(t *testing.T) {
 		t.Errorf("a permanent error: %+v", f)
 	}
 }
+
+func TestRefusedRecipientDoesNotBlockTheOthers(t *testing.T) {
+	t.Parallel()
+	address, _, next := startMailServer(t, "plain")
+	send := func(to string) *Failure {
+		return Sender{}.Send(t.Context(), normalized(t, Target{URL: "smtp://" + address + "?to=" + to}), alert("down", false))
+	}
+	if f := send("gone@example.com,gone2@example.com"); f == nil || f.Rejected {
+		t.Errorf("a mail that nobody got must be retried: %+v", f)
+	}
+	if f := send("gone@example.com,ops@example.com"); f == nil || !f.Rejected || !strings.Contains(f.Reason, "gone@example.com") {
+		t.Fatalf("the failure must name the recipient, and end the retries: %+v", f)
+	}
+	if got := next(); !slices.Equal(got.To, []string{"ops@example.com"}) {
+		t.Errorf("%+v", got)
+	}
+}
