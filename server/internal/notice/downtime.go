@@ -62,6 +62,10 @@ func (e ended) describeHandover(n *Notice) {
 		return
 	}
 	n.setDowntime(d, "about %s, during which routers queued the clients", rounded(d))
+	if e.State == forestall.Succeeded && e.standbys < e.can.Sync.Standbys {
+		n.Downtime += "; commits then waited for the former primary to rejoin as a synchronous standby, up to the limit of sync_policy"
+		n.DowntimeSeconds = nil
+	}
 }
 
 // describeOutage describes a failover or restart.

@@ -40,6 +40,7 @@ type ended struct {
 	source, destination forestall.Resource
 	seen                facts.Observation // of the source
 	others              int               // number of other instances that were serving
+	standbys            int               // number of standbys other than the destination
 	leaderSince         time.Time
 }
 
@@ -107,6 +108,8 @@ func read(s fsm.State, op forestall.Operation) ended {
 			e.destination = m.Resource
 		case m.IsActive() && m.Health != forestall.HealthFailed:
 			e.others++
+		case m.Role == forestall.RoleStandby && m.Seen != nil && m.Seen.Ready:
+			e.standbys++
 		}
 	}
 	return e
