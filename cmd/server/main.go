@@ -30,7 +30,7 @@ const usage = `usage:
   forestall-server -config FILE -check-config   validate FILE and exit
   forestall-server init -cluster NAME -servers s1,s2,s3 -out DIR
                                                 create the certificates for a new cluster
-  forestall-server admin -config FILE -out DIR
+  forestall-server admin -config FILE -out DIR|-login
                                                 issue a new certificate for the initial admin
   forestall-server recover -config FILE -lost s2,s3
                                                 recover from the permanent loss of the listed servers
@@ -184,12 +184,16 @@ func admin(args []string) error {
 	fs := flag.NewFlagSet("forestall-server admin", flag.ContinueOnError)
 	path := fs.String("config", "", "configuration file of the local server, which may be running")
 	out := fs.String("out", "", "output directory to create")
+	login := fs.Bool("login", false, "save the certificate as your login for the CLI, instead of writing it to -out")
 	if err := fs.Parse(args); err != nil {
 		return usageError{err}
 	}
-	if *path == "" || *out == "" {
+	if *path == "" || *login == (*out != "") {
 		fs.Usage()
-		return usageError{errors.New("-config and -out are required")}
+		return usageError{errors.New("give -config, and either -out or -login")}
+	}
+	if *login {
+		return logInAsAdmin(*path)
 	}
 	cfg, err := read(*path)
 	if err != nil {

@@ -216,6 +216,28 @@ func (in *installation) createTrust() (err error) {
 	return errors.Join(err, os.RemoveAll(all))
 }
 
+// logInAsAdmin gives the user of a configured server's host a login, as after a restore on a new host.
+func logInAsAdmin(config string) error {
+	in := &installation{Host: setup.Host{Config: config}}
+	if err := in.load(); err != nil {
+		return err
+	}
+	keys, err := tlsx.Load(in.cfg.TLSDir, slog.New(slog.DiscardHandler))
+	if err != nil {
+		return err
+	}
+	in.cluster, in.cfg.Advertise = keys.Identity().Cluster, cmp.Or(in.cfg.Advertise, in.cfg.Listen)
+	contexts := cmp.Or(client.ContextFile(os.Getenv), setup.RootContexts)
+	if credentials := filepath.Join(filepath.Dir(contexts), in.cluster); setup.Exists(credentials) {
+		return fmt.Errorf("%s already holds a login for a cluster of this name; move it away first", credentials)
+	}
+	if err := in.saveAdmin(contexts); err != nil {
+		return err
+	}
+	fmt.Printf("logged in to cluster %s as the admin; the credentials are in %s\n", in.cluster, filepath.Dir(contexts))
+	return nil
+}
+
 // saveAdmin makes the cluster's admin the CLI's current context.
 func (in *installation) saveAdmin(path string) error {
 	var file client.Contexts

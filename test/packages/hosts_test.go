@@ -32,6 +32,7 @@ func TestSetupOnVariedHosts(t *testing.T) {
 	prints("s1", "setpriv --reuid forestall-workload test -x /var/lib/forestall-agent/resources; echo accessible", "accessible")
 	prints("s2", "unset HOME; "+proxy+" "+join, "(2001:db8::2)")
 	prints("s2", "unset HOME; "+proxy+" forestall status", "leader")
+	prints("s1", "rm -r ~/.config/forestall; forestall-server admin -config /etc/forestall/server.yaml -login; forestall status", "leader")
 	prints("s2", "HOME=/nonexistent setpriv --reuid nobody forestall status", "with sudo")
 
 	s.run("s2", "nft 'add table inet f; add chain inet f in { type filter hook input priority 0; }; add rule inet f in iif eth0 meta l4proto udp drop'")
