@@ -146,7 +146,9 @@ func isFieldError(err error) bool {
 func printError(w io.Writer, called *cobra.Command, err error) {
 	fmt.Fprintf(w, "%s: %s\n", called.CommandPath(), strings.ReplaceAll(err.Error(), "\n", "\n  "))
 	if running, ok := errors.AsType[RunningError](err); ok {
-		fmt.Fprintf(w, "  to keep watching: %s\n", running.WatchCommand)
+		if running.WatchCommand != "" {
+			fmt.Fprintf(w, "  to keep watching: %s\n", running.WatchCommand)
+		}
 		if running.CancelCommand != "" {
 			fmt.Fprintf(w, "  to cancel: %s\n", running.CancelCommand)
 		}

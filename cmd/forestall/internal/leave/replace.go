@@ -62,15 +62,18 @@ func (m *member) replaceCopy(ctx context.Context, id string, nodes []*forestallp
 			}
 		}
 	}
-	m.warn("group %s needs a host in environment %s, and may be unprotected until then%s; change its spec, or run on a new host: forestall join TOKEN --environment %[2]s", id, m.Host, why)
+	remedy := "change its spec, or run on a new host: forestall join TOKEN --environment " + m.Host
+	if selectsHosts(g.GetSpec()) {
+		remedy = fmt.Sprintf("its spec selects hosts, so replace %s there, both as an environment and in hosts.names", m.Host)
+	}
+	m.warn("group %s needs a host in environment %s, and may be unprotected until then%s; %s", id, m.Host, why, remedy)
 	return nil
 }
 
 // spareNode returns the least used node that forestall create would accept for another copy of a database, or nil.
 // It does not override the operator's selection of hosts.
 func (m *member) spareNode(ctx context.Context, spec *forestallpb.GroupSpec, primary string, nodes []*forestallpb.Node) *forestallpb.Node {
-	if spec.GetPostgres() == nil && spec.GetMysql() == nil && spec.GetRedis() == nil || spec.GetHosts() != nil ||
-		slices.ContainsFunc(spec.GetStandbys(), func(r *forestallpb.StandbyRule) bool { return r.GetHosts() != nil }) {
+	if spec.GetPostgres() == nil && spec.GetMysql() == nil && spec.GetRedis() == nil || selectsHosts(spec) {
 		return nil
 	}
 	slices.SortStableFunc(nodes, func(a, b *forestallpb.Node) int { return len(m.resourcesOn(a.GetId())) - len(m.resourcesOn(b.GetId())) })
@@ -89,6 +92,10 @@ func (m *member) spareNode(ctx context.Context, spec *forestallpb.GroupSpec, pri
 		}
 	}
 	return nil
+}
+
+func selectsHosts(spec *forestallpb.GroupSpec) bool {
+	return spec.GetHosts() != nil || slices.ContainsFunc(spec.GetStandbys(), func(r *forestallpb.StandbyRule) bool { return r.GetHosts() != nil })
 }
 
 // names reports whether spec places a copy in an environment.
