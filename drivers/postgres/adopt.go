@@ -229,7 +229,7 @@ func (s *server) takeOver(ctx context.Context, a owned.Account, f Facts) error {
 	if err := reload(s.dir); err != nil {
 		return err
 	}
-	if err := s.awaitSettings(ctx, s.gateSettings()); err != nil {
+	if err := s.awaitGate(ctx); err != nil {
 		return err
 	}
 	if s.r.Source != "" {
@@ -259,15 +259,34 @@ func (s *server) awaitLogin(ctx context.Context) error {
 	}
 }
 
+// errOnCommandLine means that no reload can change a setting.
+var errOnCommandLine = fmt.Errorf("restart the server without that option: %w", forestall.ErrRefused)
+
+// awaitGate waits until the settings of gateSettings are in effect. A released server keeps its former
+// recovery_end_command until it restarts. That is harmless on a primary, which cannot enter recovery before then.
+func (s *server) awaitGate(ctx context.Context) error {
+	for _, pair := range s.gateSettings() {
+		err := s.awaitSettings(ctx, [][2]string{pair})
+		harmless := errors.Is(err, errOnCommandLine) && pair[0] == "recovery_end_command" && s.r.Source == ""
+		if err != nil && !harmless {
+			return err
+		}
+	}
+	return nil
+}
+
 // awaitSettings waits until a new session has these settings.
 func (s *server) awaitSettings(ctx context.Context, settings [][2]string) error {
 	for _, pair := range settings {
-		for is := ""; ; {
-			if err := s.queryLocal(ctx, "SHOW "+pair[0], &is); err != nil {
+		for is, source := "", ""; ; {
+			if err := s.queryLocal(ctx, "SELECT setting, source FROM pg_settings WHERE name = '"+pair[0]+"'", &is, &source); err != nil {
 				return err
 			}
 			if is == pair[1] {
 				break
+			}
+			if source == "command line" {
+				return fmt.Errorf("%s is set on the server's command line; %w", pair[0], errOnCommandLine)
 			}
 			if err := owned.Sleep(ctx, 5*time.Millisecond); err != nil {
 				return fmt.Errorf("%s is %q, expected %q: %w", pair[0], is, pair[1], err)

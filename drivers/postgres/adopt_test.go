@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/jackc/pgx/v5"
@@ -244,6 +245,29 @@ func TestServerIsAdoptedAndReleasedWithoutRestart(t *testing.T) {
 	if is := s.sql(t, "SHOW recovery_end_command"); strings.Contains(is, "promote") {
 		t.Errorf("the gate is left: %q", is)
 	}
+}
+
+func TestReleasedPrimaryIsAdoptedWithoutRestart(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	one := b.Ref("pg-1", 1)
+	one.Host = "127.0.0.2" // an adoption rejects a server that listens only on localhost
+	b.Do(t, (*Driver).Provision, one)
+	_, port, err := split(b.Do(t, (*Driver).Activate, one).Address)
+	noError(t, err)
+	b.Do(t, (*Driver).Release, one)
+	t.Cleanup(func() { noError(t, Stop(context.Background(), one.Dir)) })
+
+	b.Spec.Postgres.Adopt = &forestall.AdoptSpec{Node: "node-1", DataDir: dirOf(one).Data(), Port: int(port)}
+	again := b.Ref("pg-2", 2)
+	again.Host = one.Host
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	defer cancel()
+	if _, err := b.Driver.Provision(ctx, again); err != nil {
+		t.Fatal(err)
+	}
+	b.Do(t, (*Driver).Activate, again)
+	must(t, again, "CREATE TABLE t ()")
 }
 
 func TestReleaseKeepsSessionsAndPrimaryRestartsWritable(t *testing.T) {
