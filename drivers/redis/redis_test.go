@@ -215,6 +215,13 @@ func TestReleaseLeavesPrimaryRunningAndWritable(t *testing.T) {
 		t.Error("the rollback of that attempt stopped the released server")
 	}
 	must(t, at.Address, "SET", "k", "w")
+	administers := func(when string) {
+		t.Helper()
+		if _, err := app(t, at.Address, "REPLICAOF", "NO", "ONE"); err != nil {
+			t.Errorf("%s, the application's password cannot promote a server: %v", when, err)
+		}
+	}
+	administers("after the release")
 	crash(t, writer)
 	cmd := exec.Command(program, dirOf(writer.Dir).conf())
 	cmd.Dir = "/"
@@ -226,6 +233,7 @@ func TestReleaseLeavesPrimaryRunningAndWritable(t *testing.T) {
 	if got, err := app(t, at.Address, "GET", "k"); err != nil || got != "wx" {
 		t.Errorf("its data: %v, %v", got, err)
 	}
+	administers("after a restart")
 }
 
 func TestReleasedReplicaReconnectsAfterPrimaryRestart(t *testing.T) {

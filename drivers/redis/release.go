@@ -60,6 +60,9 @@ func (d *Driver) release(ctx context.Context, ref drivers.Ref, p resourceDir, r 
 			return "", err
 		}
 		note = "; its settings are in " + p.conf()
+		if err := restoreDefaultUser(ctx, ref, p); err != nil { // a stopped or unresponsive server must not block a release
+			note += "; its user default gets all commands at the next start"
+		}
 	}
 	message, err := handOver(ctx, ref, p, r)
 	if err != nil {
@@ -68,13 +71,29 @@ func (d *Driver) release(ctx context.Context, ref drivers.Ref, p resourceDir, r 
 	return message + note, durable.Remove(p.At(string(stateFile)))
 }
 
+// restoreDefaultUser gives the user of client_password_file all commands, as requirepass does. The operator
+// may have no other password, because generated secrets are deleted with their group.
+func restoreDefaultUser(ctx context.Context, ref drivers.Ref, p resourceDir) error {
+	if ref.Spec.Redis.ClientPasswordFile == "" {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+	c, err := connectLocal(ctx, ref, p)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	return run(ctx, c, []string{"ACL", "SETUSER", "default", "+@all"})
+}
+
 // writeReleasedConf replaces the write block in redis.conf with the server's role.
 func writeReleasedConf(ref drivers.Ref, p resourceDir, r record) error {
 	a, err := owned.AccountOf(ref.Spec.Redis.OSUser, defaultOSUser)
 	if err != nil {
 		return err
 	}
-	r.AgentPassword = ""
+	r.AgentPassword, r.Released = "", true
 	text, err := configuration(ref, p, r, false)
 	if last, _ := os.ReadFile(p.conf()); err != nil && strings.HasSuffix(string(last), writeBlock) { // a password file is gone
 		text, err = strings.TrimSuffix(string(last), writeBlock), nil

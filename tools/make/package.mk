@@ -30,7 +30,7 @@ test-package = PROGRAMS='server agent forestall' FORMATS='$(2)' tools/package/bu
 test-packages: build ## Install the packages under systemd, run a predicted move, upgrade under load and uninstall (root)
 	@tools/apt-get.sh /lib/systemd/systemd:systemd dbus-daemon:dbus ip:iproute2 rpm:rpm ruby:ruby ansible-playbook:ansible-core
 	@tools/postgres.sh
-	@tools/apt-get.sh /usr/bin/aiosmtpd:python3-aiosmtpd /usr/sbin/nft:nftables curl:curl
+	@tools/apt-get.sh /usr/bin/aiosmtpd:python3-aiosmtpd /usr/sbin/nft:nftables curl:curl /usr/sbin/logrotate:logrotate
 	@tools/unstarted.sh /usr/sbin/nginx:nginx-light:nginx
 	@$(INSTALL_mariadb)
 	$(call test-package,v0.0.1,deb rpm tar)

@@ -96,7 +96,11 @@ func HandOver(ctx context.Context, s Service) (string, error) {
 		return "", err
 	}
 	if running {
-		return what, s.supervise(ctx, unit)
+		note, err := s.rotateLogs(unit)
+		if err != nil {
+			return "", fmt.Errorf("install a logrotate rule: %w", err)
+		}
+		return what + note, s.supervise(ctx, unit)
 	}
 	return what + "; it was stopped, and is being started", systemctl(ctx, "start", "--no-block", "--", unit)
 }
