@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"net/netip"
+	"path"
 	"slices"
 	"strings"
 
@@ -183,10 +184,14 @@ func (b *builder) runningDatabase() error {
 		b.note("Clients of a router connect from its node's address, so their accounts must permit that host.")
 	case Redis:
 		spec.Redis.Adopt = &forestall.RedisAdoptSpec{Node: f.Node.ID, DataDir: f.DataDir, Port: f.Port}
+		spec.Redis.ClientPasswordFile = forestall.SecretRef(ClientSecret)
+		if resource := path.Dir(f.DataDir); f.Name == "redis-"+path.Base(resource)+".service" { // the unit of a release
+			spec.Redis.Adopt.ConfigFile = resource + "/conf/redis.conf"
+			break
+		}
 		if s.OSUser != "" {
 			spec.Redis.Adopt.ConfigFile = "/etc/valkey/valkey.conf"
 		}
-		spec.Redis.ClientPasswordFile = forestall.SecretRef(ClientSecret)
 		spec.Redis.Settings = map[string]string{"appendonly": "no", "save": "3600 1 300 100 60 10000"} // Redis's defaults; adoption reports any difference
 	}
 	return nil

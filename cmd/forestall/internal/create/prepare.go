@@ -7,7 +7,6 @@ import (
 	"os"
 	"os/exec"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/forestall/forestall/api/client"
@@ -33,7 +32,10 @@ const passwordVariable = "FORESTALL_PASSWORD"
 
 // The scripts are safe to repeat. They stop the start at boot last, so that a failure leaves it intact.
 const (
-	postgresScript = `sql() { setpriv --reuid postgres --regid postgres --init-groups psql -XAtq -v ON_ERROR_STOP=1 -p "$port" -d postgres "$@"; }
+	postgresScript = `sockets=$(cd "$data" && cd "$(sed -n 5p postmaster.pid)" && pwd)
+sql() { setpriv --reuid postgres --regid postgres --init-groups psql -XAtq -v ON_ERROR_STOP=1 -h "$sockets" -p "$port" -d postgres "$@"; }
+released=$(sql -c "SELECT string_agg(slot_name, ', ') FROM pg_replication_slots WHERE slot_name ~ '^forestall_.*__[0-9]+$'")
+[ -z "$released" ] || { echo "the slots $released belong to released standbys, whose login would change; stop those standbys, and drop their slots" >&2; exit 1; }
 # Create Forestall's role.
 forestall preflight postgres --sql | sql
 printf '%s\n' '\getenv password FORESTALL_PASSWORD' "SET password_encryption = 'scram-sha-256';" "ALTER ROLE forestall PASSWORD :'password';" | sql
@@ -46,8 +48,11 @@ fi
 # From now on, Forestall starts the server.
 if [ -f "${conf%/*}/start.conf" ]; then echo manual > "${conf%/*}/start.conf"; fi
 `
-	mysqlScript = `sql() { "$(command -v mariadb || command -v mysql)" -N "$@"; }
+	mysqlScript = `socket=$data/../run/mysqld.sock # that of a released server
+[ -S "$socket" ] || socket=
+sql() { "$(command -v mariadb || command -v mysql)" -N ${socket:+-S "$socket"} "$@"; }
 [ "$(sql -e 'SELECT @@port')" = "$port" ] || { echo "root cannot log in to the server on port $port through the default socket" >&2; exit 1; }
+! sql -e 'SHOW PROCESSLIST' | grep -qw forestall_replica || ` + releasedStandbys + `
 # Create Forestall's account.
 printenv FORESTALL_PASSWORD | forestall preflight mysql --sql --password-file /dev/stdin | sql
 # If the server lacks options for replication, add them and RESTART it.
@@ -62,13 +67,17 @@ if [ -n "$options" ]; then
 fi
 ` + noRestartScript + `echo KillSignal=SIGKILL >> "/etc/systemd/system/$unit.d/zz-no-restart.conf"
 `
-	redisScript = `cli() { REDISCLI_AUTH=$FORESTALL_PASSWORD "$(command -v redis-cli || command -v valkey-cli)" -e -p "$port" "$@"; }
+	redisScript = `cli() { REDISCLI_AUTH=$FORESTALL_PASSWORD "$(command -v redis-cli || command -v valkey-cli)" -e -h "$host" -p "$port" "$@"; }
+host=127.0.0.1
+cli PING > /dev/null 2>&1 || host=$address
 cli PING > /dev/null
+! cli CLIENT LIST TYPE replica | grep -q ' user=forestall ' || ` + releasedStandbys + `
 # If the server listens only on localhost, add the node's address.
 bind=$(cli CONFIG GET bind | tail -n 1)
 case $bind in 127.0.0.1 | '127.0.0.1 ::1' | '127.0.0.1 -::1') cli CONFIG SET bind "$bind $address" > /dev/null ;; esac
 ` + noRestartScript
-	noRestartScript = `# From now on, Forestall starts the server.
+	releasedStandbys = `{ echo "released standbys replicate from this server, and their login would change; stop them first" >&2; exit 1; }`
+	noRestartScript  = `# From now on, Forestall starts the server.
 mkdir -p "/etc/systemd/system/$unit.d"
 printf '[Unit]\nBefore=forestall-shutdown.service\n[Service]\nRestart=no\n' > "/etc/systemd/system/$unit.d/zz-no-restart.conf"
 `
@@ -123,7 +132,7 @@ func (j *job) prepareServer(ctx context.Context, c *client.Client, p *forestallp
 	unit := apply.ShellWord(p.GetUnit())
 	prep := &preparation{
 		group: string(spec.ID), node: string(adopt.Node), secret: name,
-		script: fmt.Sprintf("cd /\nunit=%s port=%s address=%s\n", unit, strconv.Itoa(adopt.Port), apply.ShellWord(address)) + script + disableScript,
+		script: fmt.Sprintf("cd /\nunit=%s port=%d address=%s data=%s\n", unit, adopt.Port, apply.ShellWord(address), apply.ShellWord(adopt.DataDir)) + script + disableScript,
 		undo:   "remove /etc/systemd/system/" + p.GetUnit() + ".d/zz-no-restart.conf, and run systemctl enable " + unit,
 	}
 	if spec.Postgres != nil {
