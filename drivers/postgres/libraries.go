@@ -31,12 +31,20 @@ const usedQuery = `SELECT format('extension %s %s', extname, extversion), CASE
 	UNION ALL SELECT 'collation ' || collname, 'version ' || coalesce(pg_collation_actual_version(oid), 'unknown') FROM pg_collation
 		WHERE collversion IS NOT NULL AND oid IN (SELECT unnest(indcollation) FROM pg_index UNION SELECT unnest(partcollation) FROM pg_partitioned_table)`
 
+// localeQuery fails if the host lacks the locale of a database. The version of a collation does not show that,
+// because glibc has one for all locales.
+const localeQuery = `SELECT set_config('lc_time', name, true) FROM (SELECT DISTINCT unnest(ARRAY[datcollate, datctype]) FROM pg_database WHERE datallowconn) used (name)`
+
 // libraryMismatch describes an extension or collation that the standby's host does not provide as
 // the primary's does, or returns "".
 func libraryMismatch(ctx context.Context, primary, standby *pgx.Conn) (string, error) {
+	const unknownDatabase, invalidParameter, internalError = "3D000", "22023", "XX000"
+	if _, err := texts(ctx, standby, localeQuery); pglogin.Code(err) == invalidParameter {
+		return fmt.Sprintf("the standby's host lacks the locale of a database (%v); install the primary's locales there", err), nil
+	}
 	want, wantErr := queryMap(ctx, primary, installedQuery)
 	got, gotErr := queryMap(ctx, standby, installedQuery)
-	if wantErr == nil && gotErr == nil && maps.Equal(want, got) { // a missing locale causes an error
+	if wantErr == nil && gotErr == nil && maps.Equal(want, got) {
 		return "", nil
 	}
 	databases, err := texts(ctx, primary, "SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate AND has_database_privilege(oid, 'CONNECT') ORDER BY 1")
@@ -47,7 +55,6 @@ func libraryMismatch(ctx context.Context, primary, standby *pgx.Conn) (string, e
 		if want, err = librariesUsed(ctx, primary, name); err != nil {
 			return "", err
 		}
-		const unknownDatabase, invalidParameter, internalError = "3D000", "22023", "XX000"
 		got, err = librariesUsed(ctx, standby, name)
 		switch code := pglogin.Code(err); {
 		case code == invalidParameter, code == internalError: // PostgreSQL's codes for a missing locale

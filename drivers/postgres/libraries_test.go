@@ -20,6 +20,7 @@ func TestStandbyWithOtherLibrariesIsReported(t *testing.T) {
 		{`DROP EXTENSION hstore; ALTER FUNCTION pg_collation_actual_version RENAME TO original;
 			CREATE FUNCTION pg_catalog.pg_collation_actual_version(oid) RETURNS text RETURN CASE WHEN pg_is_in_recovery() THEN '1.0' ELSE original($1) END`, ""},
 		{`CREATE TABLE words (word text COLLATE "und-x-icu" PRIMARY KEY)`, "collation und-x-icu of database postgres is version 1.0 on the standby"},
+		{"DROP TABLE words; UPDATE pg_database SET datctype = 'xx_XX.UTF-8' WHERE datname = 'template1'", "xx_XX.UTF-8"},
 	} {
 		must(t, primary, step.change)
 		written := b.Observe(t, primary).Data.Received

@@ -54,6 +54,21 @@ func TestProtectionNamesTheReasonAndTheRemedy(t *testing.T) {
 	}
 }
 
+func TestStandbyThatWouldNotServeIsNoProtection(t *testing.T) {
+	for want, change := range map[string]func(*situation.Member){
+		"": func(*situation.Member) {},
+		"east-1 cannot connect to the standby shop-2": func(m *situation.Member) { m.Seen.BlockedFrom = []forestall.NodeID{"east-1"} },
+		"shop-2: no locale / install it":              func(m *situation.Member) { m.Seen.Mismatch = "no locale; install it" },
+		"/ wait a few seconds":                        func(m *situation.Member) { m.PhaseSince = fixture.Noon },
+	} {
+		in := fixture.Base()
+		change(&in.Members[1])
+		if p, unfit := unfitStandby(situation.New(in), "shop-2"); unfit != (want != "") || !strings.Contains(p.Reason+" / "+p.Remedy, want) {
+			t.Errorf("%+v, want %q", p, want)
+		}
+	}
+}
+
 func TestProtectionIsPendingOnlyIfNoOperatorIsNeeded(t *testing.T) {
 	noStandby := func(in *situation.Snapshot) {
 		fixture.LowerScore(in)

@@ -60,8 +60,8 @@ func (s Survey) verifyDestination(in *situation.Snapshot, o outcome) forestall.P
 		p.CheckedAt = supply.CheckedAt
 		return p
 	}
-	if blocked, ok := unreachedStandby(k, o.target.Resource); ok {
-		return blocked
+	if unfit, ok := unfitStandby(k, o.target.Resource); ok {
+		return unfit
 	}
 	c, checked := in.TakeoverCheck(node, o.target.Resource)
 	source, _ := in.TakeoverCheck(k.Source.Node, o.target.Resource)
@@ -83,12 +83,16 @@ func (s Survey) verifyDestination(in *situation.Snapshot, o outcome) forestall.P
 	return p
 }
 
-// unreachedStandby returns the status of a group whose running standby no other host reaches, and otherwise false.
-func unreachedStandby(k *situation.Group, id forestall.ResourceID) (forestall.Protection, bool) {
+// unfitStandby returns the status of a group whose standby would be promoted but could not serve all clients,
+// and otherwise false.
+func unfitStandby(k *situation.Group, id forestall.ResourceID) (forestall.Protection, bool) {
 	const guard = "destination-ready"
 	for _, m := range k.Standbys {
 		switch {
-		case m.ID != id || m.Seen == nil || !m.Seen.PassesFrom(m.Node) || m.Seen.ReachedFromOthers(m.Node):
+		case m.ID != id || m.Seen == nil:
+		case m.Seen.Mismatch != "":
+			return finding(guard, string(m.ID), m.Seen.Mismatch), true
+		case !m.Seen.PassesFrom(m.Node) || m.Seen.ReachedFromOthers(m.Node):
 		case len(m.Seen.BlockedFrom) > 0:
 			return unprotected(guard, fmt.Sprintf("%s cannot connect to the standby %s at %s", facts.Names(m.Seen.BlockedFrom), m.ID, m.Address),
 				fmt.Sprintf("allow that port in the firewall of %s, and check that the standby listens on that address", m.Node)), true
