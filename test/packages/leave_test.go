@@ -5,6 +5,7 @@ package packages
 import (
 	"regexp"
 	"strings"
+	"sync"
 	"testing"
 )
 
@@ -197,4 +198,18 @@ standbys: [{environment: s1, when: {always: true}}]`)
 	if out := s.run("s1", "forestall leave s3 --yes"); !strings.Contains(out, "forestall join TOKEN --environment s3") {
 		t.Errorf("no warning that the group has no standby:\n%s", out)
 	}
+}
+
+func TestLastServersLeaveAtOnce(t *testing.T) {
+	s := threeHosts(t, systemd.Options{})
+	s.run("s1", "forestall leave --yes")
+	var leaving sync.WaitGroup
+	for _, host := range servers[1:] {
+		leaving.Go(func() {
+			if out, err := s.try(host, "timeout 60 forestall leave --yes"); err != nil {
+				t.Errorf("%s: %v\n%s", host, err, out)
+			}
+		})
+	}
+	leaving.Wait()
 }

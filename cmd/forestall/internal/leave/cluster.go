@@ -107,14 +107,18 @@ func (m *member) remove(ctx context.Context, o options) error {
 			return err
 		}
 	}
-	if m.isLastServer() {
-		m.did("%s had the last server, so the cluster no longer exists", m.Host)
-		return nil
-	}
+	last := m.isLastServer()
 	for _, step := range []func(context.Context, options) error{m.removeNode, m.replaceCopies, m.removeEnvironment, m.removeServer, m.revokeLogin} {
-		if err := step(ctx, o); err != nil {
+		if last {
+			break
+		}
+		err := step(ctx, o)
+		if last = errors.Is(err, errLastServer) && len(m.groups) == 0; err != nil && !last {
 			return err
 		}
+	}
+	if last {
+		m.did("%s had the last server, so the cluster no longer exists", m.Host)
 	}
 	return nil
 }
@@ -265,9 +269,14 @@ func (m *member) removeServer(ctx context.Context, _ options) error {
 	if err != nil {
 		return err
 	}
-	m.close()
+	own, repeated := m.c, false
+	defer own.Close()
 	m.c = others
 	if err := m.persist(ctx, "the server was not removed", func(ctx context.Context) error {
+		if repeated && m.othersHaveLeft(ctx, own) {
+			return errLastServer
+		}
+		repeated = true
 		_, err := m.c.RemoveServer(ctx, &forestallpb.RemoveServerRequest{Id: m.server.GetId(), Reason: reason})
 		if errors.Is(err, forestall.ErrRefused) { // a new leader has not yet heard from the others
 			return fmt.Errorf("%w: %w", forestall.ErrBusy, err)
@@ -281,6 +290,14 @@ func (m *member) removeServer(ctx context.Context, _ options) error {
 		m.warn("the cluster has %s left, and cannot tolerate the loss of one", format.Count(len(m.servers)-1, "server"))
 	}
 	return nil
+}
+
+// errLastServer ends a removal because the other servers have left meanwhile.
+const errLastServer = cli.Refusal("the other servers have left meanwhile, so this is the last one; repeat this command")
+
+func (m *member) othersHaveLeft(ctx context.Context, c *client.Client) bool {
+	r, _ := c.ListServers(ctx, &forestallpb.ListServersRequest{}) // the host's own server may be down
+	return len(r.GetServers()) == 1 && r.GetServers()[0].GetId() == m.server.GetId()
 }
 
 // revokeLogin comes last, because this command may be using the login.
