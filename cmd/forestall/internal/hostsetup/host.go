@@ -97,8 +97,10 @@ func (h *host) command(cmd *cobra.Command, run func(ctx context.Context, args []
 			return fmt.Errorf("another forestall init or forestall join is running on this host: %w", err)
 		}
 		defer lock.Close()
-		// A closed terminal must not end the command before it has cleaned up.
-		ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGHUP, syscall.SIGPIPE)
+		// A closed terminal or pipe must not end the command before it has cleaned up. SIGPIPE does not cancel
+		// it, because every broken connection raises that signal too.
+		signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
+		ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGHUP)
 		defer stop()
 		ctx, cancel := context.WithTimeout(ctx, cmp.Or(h.env.WaitLimit, defaultLimit))
 		defer cancel()
