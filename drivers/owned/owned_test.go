@@ -389,6 +389,7 @@ func TestDirectoryOfReleasedProcessIsNotReused(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = released.Wait() }) // the context kills it
+
 	for q, _ := procset.Look(released.Process.Pid); !q.Bears(p.Marker()); { // until its exec has finished
 		time.Sleep(time.Millisecond)
 	}

@@ -322,6 +322,12 @@ func TestReleaseKeepsSessionsAndPrimaryRestartsWritable(t *testing.T) {
 	if out, err := psql(two, "SELECT pg_is_in_recovery()"); err != nil || out != "t" {
 		t.Error(out, err)
 	}
+	if out, err := psql(two, "SELECT pg_promote()"); err != nil || out != "t" {
+		t.Errorf("promoting the released standby: %s, %v", out, err)
+	}
+	if _, err := os.Stat(filepath.Join(dirOf(two).Data(), standbySignal)); err == nil {
+		t.Error("the promoted server would restart as a standby")
+	}
 	a, err := accountOf(one.Spec.Postgres)
 	if err != nil {
 		t.Fatal(err)

@@ -74,8 +74,22 @@ func (s *server) release(ctx context.Context) (message string, err error) {
 				return "", err
 			}
 		}
+	} else if err := s.openGate(); err != nil {
+		return "", err
 	}
 	return message, durable.Remove(s.dir.At(string(stateFile)))
+}
+
+// releasedFile turns off the gate, which stays on a released server's command line until it restarts.
+const releasedFile = "released"
+
+// openGate lets the operator promote a released standby.
+func (s *server) openGate() error {
+	a, err := accountOf(s.ref.Spec.Postgres)
+	if err != nil {
+		return err
+	}
+	return a.Write(s.dir.Run(), releasedFile, nil)
 }
 
 // stopManaging makes the server independent of Forestall and records that. It is

@@ -165,8 +165,8 @@ func run(cmd *exec.Cmd) (string, error) {
 // it after removing standby.signal and before accepting writes. It durably recreates that
 // file, and then deletes the permit named after this postmaster's PID and start time. If a
 // step fails, the exit status above 125 stops the server (docs/adr/0030). While pausedPromotion
-// exists, it waits up to 10 s for the permit.
-const gate = `: >> standby.signal && sync standby.signal . && { read pid; read dir; read began; } < postmaster.pid && ` +
+// exists, it waits up to 10 s for the permit. It does nothing once releasedFile exists.
+const gate = `[ ! -e ../run/` + releasedFile + ` ] || exit 0; : >> standby.signal && sync standby.signal . && { read pid; read dir; read began; } < postmaster.pid && ` +
 	`{ n=0; while [ -e ../run/` + pausedPromotion + ` ] && [ ! -e ../run/promote.$pid.$began ] && [ $((n += 1)) -le 100 ]; do sleep 0.1; done; } && ` +
 	`rm ../run/promote.$pid.$began || exit 200`
 

@@ -258,6 +258,11 @@ func TestReleasedReplicaReconnectsAfterPrimaryRestart(t *testing.T) {
 	go cmd.Wait()
 	conformance.Until(t, "the primary accepts writes", func() bool { _, err := app(t, at.Address, "SET", "k", "v"); return err == nil })
 	conformance.Until(t, "the replica has the write", func() bool { got, _ := app(t, replica, "GET", "k"); return got == "v" })
+	for _, command := range [][]string{{"REPLICAOF", "NO", "ONE"}, {"SET", "k", "w"}, {"CONFIG", "REWRITE"}} {
+		if _, err := app(t, replica, command...); err != nil {
+			t.Errorf("a manual failover: %v", err)
+		}
+	}
 }
 
 func TestExternallyStartedPrimaryRejectsWrites(t *testing.T) {

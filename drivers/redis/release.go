@@ -60,8 +60,8 @@ func (d *Driver) release(ctx context.Context, ref drivers.Ref, p resourceDir, r 
 			return "", err
 		}
 		note = "; its settings are in " + p.conf()
-		if err := restoreDefaultUser(ctx, ref, p); err != nil { // a stopped or unresponsive server must not block a release
-			note += "; its user default gets all commands at the next start"
+		if err := liftRestrictions(ctx, ref, p); err != nil { // a stopped or unresponsive server must not block a release
+			note += ", and apply from its next start"
 		}
 	}
 	message, err := handOver(ctx, ref, p, r)
@@ -71,11 +71,12 @@ func (d *Driver) release(ctx context.Context, ref drivers.Ref, p resourceDir, r 
 	return message + note, durable.Remove(p.At(string(stateFile)))
 }
 
-// restoreDefaultUser gives the user of client_password_file all commands, as requirepass does. The operator
-// may have no other password, because generated secrets are deleted with their group.
-func restoreDefaultUser(ctx context.Context, ref drivers.Ref, p resourceDir) error {
-	if ref.Spec.Redis.ClientPasswordFile == "" {
-		return nil
+// liftRestrictions lets the operator promote a running server. The user of client_password_file gets all commands, as with
+// requirepass. The operator may have no other password, because generated secrets are deleted with their group.
+func liftRestrictions(ctx context.Context, ref drivers.Ref, p resourceDir) error {
+	commands := [][]string{{"CONFIG", "SET", minReplicas, wantedMinReplicas(ref)}}
+	if ref.Spec.Redis.ClientPasswordFile != "" {
+		commands = append(commands, []string{"ACL", "SETUSER", "default", "+@all"})
 	}
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
@@ -84,7 +85,7 @@ func restoreDefaultUser(ctx context.Context, ref drivers.Ref, p resourceDir) err
 		return err
 	}
 	defer c.Close()
-	return run(ctx, c, []string{"ACL", "SETUSER", "default", "+@all"})
+	return run(ctx, c, commands...)
 }
 
 // writeReleasedConf replaces the write block in redis.conf with the server's role.
@@ -110,7 +111,10 @@ func writeReleasedConf(ref drivers.Ref, p resourceDir, r record) error {
 		host, port, _ := net.SplitHostPort(r.Source) // the server is connected to it
 		text += fmt.Sprintf("replicaof %s %s\nmasteruser %s\nmasterauth %s\n", strconv.Quote(host), port, adminUser, strconv.Quote(secret))
 	}
-	return p.configure(a, text)
+	if err := p.configure(a, text); err != nil || !a.SwitchTo {
+		return err
+	}
+	return os.Lchown(p.Conf(), a.UID, a.GID) // for CONFIG REWRITE, which replaces the file
 }
 
 // handOver ends the guardian's supervision of the server, and lets systemd supervise it.

@@ -45,7 +45,7 @@ func users(spec *forestall.RedisSpec, r record) (map[string][]string, error) {
 		for _, command := range forestall.RedisReservedCommands() {
 			rules = append(rules, "-"+command)
 		}
-		if r.Released && r.Adopted == nil && u.Name == "default" && spec.ClientPasswordFile != "" { // see restoreDefaultUser
+		if r.Released && r.Adopted == nil && u.Name == "default" && spec.ClientPasswordFile != "" { // see liftRestrictions
 			rules = append(rules, "+@all")
 		}
 		if r.Adopted != nil && r.Adopted.Users[u.Name].Replicates {
