@@ -6,12 +6,15 @@ import (
 	"fmt"
 	"hash/fnv"
 	"net"
+	"net/netip"
 	"os"
+	"path/filepath"
 	"strconv"
 	"sync"
 
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/internal/host/portlock"
+	"github.com/forestall/forestall/internal/host/procset"
 )
 
 // Address returns host:port, or "" if port is 0.
@@ -35,17 +38,17 @@ func FreePort(ref drivers.Ref, spec, had int) (int, error) {
 	if ref.Spec.Process.NamesMetricsPort() {
 		count = 2
 	}
-	available := func(first int) error {
-		for port := first; port < first+count; port++ {
+	taken := func(first int) (port int, err error) {
+		for port = first; port < first+count; port++ {
 			if err := free(ref.Host, port); err != nil {
-				return fmt.Errorf("port %d is not available; stop the process that uses it or configure another port: %w", port, err)
+				return port, err
 			}
 		}
-		return nil
+		return 0, nil
 	}
 	if want := cmp.Or(spec, had); want != 0 {
-		if err := available(want); err != nil {
-			return 0, err
+		if port, err := taken(want); err != nil {
+			return 0, fmt.Errorf("port %d is not available; stop %s or configure another port: %w", port, userOf(port), err)
 		}
 		reserve(ref.Dir, want, count) // a configured or recorded port is used even if it is reserved
 		return want, nil
@@ -55,11 +58,25 @@ func FreePort(ref drivers.Ref, spec, had int) (int, error) {
 	const n = lastPort - firstPort + 1
 	for i := range uint32(1000) {
 		port := firstPort + int((h.Sum32()+i*7919)%n)
-		if port+count-1 <= lastPort && reserve(ref.Dir, port, count) && available(port) == nil {
+		if port+count-1 > lastPort || !reserve(ref.Dir, port, count) {
+			continue
+		}
+		if _, err := taken(port); err == nil {
 			return port, nil
 		}
 	}
 	return 0, fmt.Errorf("no free port on %s between %d and %d", ref.Host, firstPort, lastPort)
+}
+
+// userOf describes the process that listens on port.
+func userOf(port int) string {
+	sockets, _ := procset.Listening(netip.Addr{}, uint16(port)) // without them, it is not named
+	if len(sockets) > 0 {
+		if users, _ := procset.Find(sockets.HeldBy); len(users) > 0 {
+			return fmt.Sprintf("process %d (%s in %s)", users[0].PID, filepath.Base(users[0].Program()), users[0].Directory())
+		}
+	}
+	return "the process that uses it"
 }
 
 // reservations holds this process's port reservations, by resource directory.

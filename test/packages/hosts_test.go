@@ -43,7 +43,7 @@ func TestSetupOnVariedHosts(t *testing.T) {
 	prints("s2", join, "unchanged, and belongs to cluster forestall as a server and an agent, in environment s2")
 	s.outside(fmt.Sprintf("cd %s; cp -a --parents etc/{forestall,passwd,group} var/lib/forestall-agent %s", s.hosts["s2"].Path("/"), s.hosts["s3"].Path("/")))
 	prints("s3", join, "clone of s2")
-	s.run("s3", "forestall leave --force --yes")
+	prints("s3", "forestall leave --force --yes", "may be a clone")
 	join = "forestall join '" + s.run("s1", "forestall token create --role host 2>/dev/null") + "'"
 	prints("s3", join+" --name s2", "forestall leave s2 --lost")
 	prints("s3", join, "3 servers")

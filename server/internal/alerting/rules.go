@@ -103,7 +103,7 @@ func (in ruleInput) alerts() []forestall.Alert {
 			}
 		}
 		if n := operation.Blocking(in.state, g, in.progress); n > 0 {
-			add(writesWait, critical, about, "commits on %s are blocked: %s is waiting for synchronous standbys (%d missing)", g.Spec.ID, g.Sync.Writer, n)
+			add(writesWait, critical, about, "commits on %s are blocked: %s is waiting for synchronous standbys (%d missing)%s", g.Spec.ID, g.Sync.Writer, n, in.removedStandby(g))
 		}
 		if m := g.UnitMove; m != nil && in.state.ActiveOutside(g.Spec.ID, m.To) {
 			add(unitApart, warning, about, "%s has not moved to %s with its dependent groups: %s", g.Spec.ID, m.To, m.Reason)
@@ -236,4 +236,14 @@ func (in ruleInput) running(g forestall.Group) (forestall.Operation, bool) {
 func (in ruleInput) isFiring(name string, g forestall.Group) bool {
 	a, known := in.state.Alert(forestall.Alert{Name: name, Group: g.Spec.ID}.Key())
 	return known && a.Ended.IsZero()
+}
+
+// removedStandby qualifies WritesWait for a synchronous standby whose node was removed, because it may still run.
+func (in ruleInput) removedStandby(g forestall.Group) string {
+	for _, id := range g.Sync.Ordered.Members {
+		if _, exists := in.state.Resource(id); !exists {
+			return ", unless the removed standby " + string(id) + " still replicates"
+		}
+	}
+	return ""
 }

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -98,6 +99,18 @@ func (h *host) name() string       { return cmp.Or(h.Node, h.server.ID) }
 func (h *host) isConfigured() bool { return h.name() != "" }
 func (h *host) isLeaving() bool    { return exists(leavingFile) }
 func (h *host) isClean() bool      { return !h.isConfigured() && !h.isLeaving() && len(h.Gates) == 0 }
+
+// isClone reports whether the agent is configured for an address that this host lacks.
+func (h *host) isClone() bool {
+	var agent struct {
+		Gossip string `json:"gossip"`
+	}
+	if text, err := os.ReadFile(agentConfig); err != nil || yaml.Unmarshal(text, &agent) != nil {
+		return false
+	}
+	at, err := netip.ParseAddrPort(agent.Gossip)
+	return err == nil && !at.Addr().IsUnspecified() && !setup.IsLocal(at.Addr())
+}
 
 func (h *host) hasAssignedWork() bool {
 	return slices.ContainsFunc(h.Workloads, func(w inventory.Workload) bool { return w.Assigned })

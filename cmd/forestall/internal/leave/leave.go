@@ -112,7 +112,7 @@ func removeOther(ctx context.Context, r *report, o options) error {
 		return err
 	}
 	if o.lost {
-		r.warn("if %s returns, run forestall leave --force on it; until then, its databases and gated units do not start", r.Host)
+		r.warn("if %s returns, run forestall leave --force on it, and stop the standbys that this releases; until then, its databases and gated units do not start", r.Host)
 	} else {
 		r.did("%s was removed from the cluster; to finish, run forestall leave on it", r.Host)
 	}
@@ -148,6 +148,10 @@ func confirmForce(r *report, h *host, start []string) error {
 		if !slices.ContainsFunc(h.Workloads, func(w inventory.Workload) bool { return w.Group == group && (w.Active || !w.Assigned) }) {
 			return cli.Usagef("--start %s: this host does not have that group's primary", group)
 		}
+	}
+	if h.isClone() && len(start) == 0 && !slices.ContainsFunc(h.Workloads, func(w inventory.Workload) bool { return w.Single && w.Running }) {
+		r.warn("this host lacks the address of %s, so it may be a clone; do not start its copies of that host's workloads", h.name())
+		return r.env.Confirm("leave without contacting the cluster")
 	}
 	for _, w := range h.Workloads {
 		switch {
