@@ -7,6 +7,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"github.com/forestall/forestall/test/lab/systemd"
 )
 
 const appUnit = "[Service]\nExecStart=/usr/bin/shop serve --listen 0.0.0.0:8002 --data /tmp\nRestart=always\n[Install]\nWantedBy=multi-user.target\n"
