@@ -347,9 +347,19 @@ func (r run) awaitCandidate(why string) Step {
 // so the operation ends if the planner could replace the writer.
 func (r run) awaitReplacement(fenced []fsm.Command, why string) Step {
 	if r.s.Replaceable(r.g) && r.waited() > freshFor {
-		return do(append(fenced, fsm.EndOperation{ID: r.op.ID, State: forestall.FailedOperation, Error: "no standby can be activated: " + why})...)
+		return do(append(fenced, fsm.EndOperation{ID: r.op.ID, State: forestall.FailedOperation, Error: "no standby can be activated: " + cmp.Or(r.activationFailure(), why)})...)
 	}
 	return r.awaitCandidate(why)
+}
+
+// activationFailure returns why the operation's first activation failed, or "" if it has attempted none.
+func (r run) activationFailure() string {
+	for _, s := range r.op.Steps {
+		if strings.HasPrefix(s.Name, string(forestall.VerbActivate)) && s.Message != "" {
+			return s.Message
+		}
+	}
+	return ""
 }
 
 // candidate returns the promotable standby that has flushed the most log, or why there is
@@ -528,7 +538,7 @@ func (r run) choose() Step {
 	// Try one promotion per member without a delay, and back off after that.
 	n := r.steps("choose") - len(r.s.ResourcesOf(r.op.Group))
 	if n > 0 && r.s.Replaceable(r.g) {
-		return r.fail("no member could be activated")
+		return r.fail("%s", strings.TrimSuffix("no member could be activated: "+r.activationFailure(), ": "))
 	}
 	if pause := min(retryAfter<<min(max(n, 0), 10), retryAtMost); n > 0 && r.since() < pause {
 		return wait("retrying after %s", pause)

@@ -3,6 +3,7 @@ package bubble
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	pb "github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/drivers/fake"
 	"github.com/forestall/forestall/server"
 )
 
@@ -32,9 +34,9 @@ type hookMessage struct {
 	Firing            bool
 	Alert             forestall.Alert
 	Notice            struct {
-		Action, Result, From, To, Reason, Downtime string
-		Seconds                                    float64 `json:"downtime_seconds"`
-		Loss                                       string  `json:"data_loss"`
+		Action, Result, From, To, Reason, Downtime, Error string
+		Seconds                                           float64 `json:"downtime_seconds"`
+		Loss                                              string  `json:"data_loss"`
 	}
 	Event string `json:"event_action"`
 	Key   string `json:"dedup_key"`
@@ -184,6 +186,37 @@ func TestNoticeHasTheDowntimeThatClientsSaw(t *testing.T) {
 		down := time.Since(began).Seconds()
 		if n := h.awaitNotice(c, "failover").Notice; n.Seconds < down-1.5 || n.Seconds > down+1.5 {
 			t.Errorf("clients had no instance for %.1f s: %+v", down, n)
+		}
+	})
+}
+
+func TestFailedFailoverIsNoticedOnceWithItsCauseAndWholeOutage(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, h := upWithHook(t)
+		s := spec("shop")
+		s.WriterPolicy, s.Standbys[0].When.Always = forestall.Single, true
+		data := &fake.Data{}
+		for _, a := range c.Agents {
+			a.Driver.Data = data
+		}
+		id := placed(c, s)
+		time.Sleep(30 * time.Second)
+		source, began := c.On(activeNode(c, "shop")), time.Now()
+		for _, a := range c.Agents {
+			broken := slices.Repeat([]fake.Outcome{{Err: errors.New("bad configuration")}}, 6)
+			a.Driver.Next(forestall.VerbActivate, broken...)
+			a.Driver.Next(forestall.VerbRestart, broken...)
+		}
+		source.Driver.Kill(id)
+		h.await(c, "the recovery", func(m hookMessage) bool { return m.Notice.Action == "failover" && m.Notice.Result == "succeeded" })
+		down := time.Since(began).Seconds()
+		all := h.all(func(m hookMessage) bool { return m.Notice.Action == "failover" })
+		if n := all[0].Notice; len(all) != 2 || n.From == n.To || !strings.Contains(n.Error, "bad configuration") {
+			t.Errorf("%+v", all)
+		}
+		if n := all[len(all)-1].Notice; n.Seconds < down-15 {
+			t.Errorf("the outage lasted about %.0f s: %+v", down, n)
 		}
 	})
 }

@@ -105,6 +105,9 @@ func (e ended) describeOutage(n *Notice) {
 
 // outageStart returns the earliest evidence of the failure. exact is false if the failure may be older.
 func (e ended) outageStart() (began time.Time, exact bool) {
+	if e.first != nil {
+		return e.first.outageStart()
+	}
 	if e.Escalated { // the planner's snapshot predates the failure
 		if i := e.firstStep("hold", "fence", "escalated"); i >= 0 {
 			return e.Steps[i].Began, false

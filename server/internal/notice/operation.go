@@ -21,15 +21,39 @@ var pastTense = map[forestall.OperationKind]string{
 }
 
 // Wanted reports whether op gets a notice. A cancelled operation has changed nothing. The addition
-// of an instance for the load has the notice of its scaling, and gets another only if it fails.
+// of an instance for the load has the notice of its scaling, and gets another only if it fails. Of the
+// failed attempts to end one outage, only the first gets a notice.
 func Wanted(s fsm.State, op forestall.Operation) bool {
 	switch {
 	case op.RequestedBy != fsm.ActorPlanner, !op.State.Final(), op.State == forestall.Cancelled:
 		return false
 	case s.AddsForLoad(op):
 		return op.State != forestall.Succeeded
+	case op.State != forestall.Succeeded && firstAttempt(s, op).ID != op.ID:
+		return false
 	}
 	return pastTense[op.Kind] != ""
+}
+
+// firstAttempt returns the failover that left the group of op without an active instance, if op is a further
+// attempt to activate one. Otherwise it returns op.
+func firstAttempt(s fsm.State, op forestall.Operation) forestall.Operation {
+	first := op
+	if op.Kind != forestall.Failover || op.Source != "" {
+		return op
+	}
+	for earlier := range s.History(op.Group) {
+		switch {
+		case earlier.ID == op.ID:
+			return first
+		case earlier.Kind != forestall.Failover:
+		case earlier.State == forestall.Succeeded:
+			first = op
+		case earlier.Source != "":
+			first = earlier
+		}
+	}
+	return op
 }
 
 // ended is a finished operation, with what the planner saw when it started it.
@@ -42,6 +66,7 @@ type ended struct {
 	others              int               // number of other instances that were serving
 	standbys            int               // number of standbys other than the destination
 	leaderSince         time.Time
+	first               *ended // see firstAttempt; nil if this is the first
 }
 
 // OfOperation returns the notice of an operation for which Wanted is true. leaderSince is since when the
@@ -49,6 +74,10 @@ type ended struct {
 func OfOperation(s fsm.State, op forestall.Operation, leaderSince time.Time) Notice {
 	e := read(s, op)
 	e.leaderSince = leaderSince
+	if first := firstAttempt(s, op); first.ID != op.ID {
+		e.first = new(read(s, first))
+		e.first.leaderSince = leaderSince
+	}
 	n := Notice{
 		ID: string(op.ID), At: op.EndedAt, Action: string(op.Kind), Result: string(op.State), Group: op.Group, Operation: op.ID,
 		From: string(cmp.Or(op.SourceNode, e.source.Node)), To: string(cmp.Or(e.destination.Node, op.Node)), Reason: op.Reason, Error: op.Error,
@@ -86,12 +115,16 @@ func OfOperation(s fsm.State, op forestall.Operation, leaderSince time.Time) Not
 
 func read(s fsm.State, op forestall.Operation) ended {
 	g, _ := s.Group(op.Group)
+	d, _ := s.Decision(op.Decision)
+	if op.Destination == op.Source && op.State == forestall.FailedOperation { // the fallback to the source has failed too
+		op.Destination = cmp.Or(d.Destination, op.Destination)
+	}
 	e := ended{Operation: op, spec: g.Spec.WithDefaults()}
 	e.source, _ = s.Resource(op.Source)
 	e.destination, _ = s.Resource(op.Destination)
 	e.can = e.spec.Capabilities()
 	var then scheduler.Snapshot
-	if d, _ := s.Decision(op.Decision); json.Unmarshal(d.Snapshot, &then) != nil {
+	if json.Unmarshal(d.Snapshot, &then) != nil {
 		e.source.HealthSince = time.Time{} // it may be that of the recovery
 		return e
 	}
