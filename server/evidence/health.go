@@ -37,7 +37,7 @@ func (s *Store) observe(g *group, id forestall.ResourceID, r *resource, seen *sc
 		seen.Inconclusive = "status check on " + string(r.owner) + ": " + o.ReadyWhy
 	}
 	s.classifyProbes(r, seen, now)
-	seen.BlockedFrom = s.blockedFrom(r, seen, now)
+	seen.BlockedFrom, seen.UndecidedOn = s.blockedFrom(r, seen, now), s.undecidedOn(r, seen, now)
 	s.observeLife(g, r, seen, now)
 	if s.node(r.owner).poweredOff() && len(seen.PassingFrom) == 0 && !seen.Serving { // the device may be another host's
 		seen.HostOff, seen.Silent = true, true

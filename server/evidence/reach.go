@@ -139,7 +139,7 @@ func (r *resource) blocked(e, previous forestall.Evidence) bool {
 // blockedFrom returns Observation.BlockedFrom. It lists only the nodes that would need the standby after a
 // takeover, which are those with a router or a copy of its data.
 func (s *Store) blockedFrom(r *resource, seen *scheduler.Observation, now time.Time) (nodes []forestall.NodeID) {
-	if !r.standby || !seen.PassesFrom(r.owner) || seen.ReachedFromOthers(r.owner) {
+	if !r.standby || !seen.PassesFrom(r.owner) {
 		return nil
 	}
 	for n, open := range r.path {
@@ -147,8 +147,7 @@ func (s *Store) blockedFrom(r *resource, seen *scheduler.Observation, now time.T
 			nodes = append(nodes, n)
 		}
 	}
-	noConnection := seen.Failure == forestall.ProbeNoConnection || seen.Failure == forestall.ProbeRefused
-	if noConnection && now.Sub(r.failingSince) >= r.tolerance() {
+	if onlyConnectsFail(seen) && now.Sub(r.failingSince) >= r.tolerance() {
 		nodes = append(nodes, seen.FailingFrom...)
 	}
 	slices.Sort(nodes)
@@ -156,6 +155,27 @@ func (s *Store) blockedFrom(r *resource, seen *scheduler.Observation, now time.T
 		routes := r.listen != nil && (len(r.listen.Nodes) == 0 || slices.Contains(r.listen.Nodes, n))
 		return !routes && !slices.ContainsFunc(r.replicas, func(m forestall.Resource) bool { return m.Node == n })
 	})
+}
+
+func onlyConnectsFail(seen *scheduler.Observation) bool {
+	return seen.Failure == forestall.ProbeNoConnection || seen.Failure == forestall.ProbeRefused
+}
+
+// undecidedOn returns Observation.UndecidedOn.
+func (s *Store) undecidedOn(r *resource, seen *scheduler.Observation, now time.Time) (nodes []forestall.NodeID) {
+	if !r.standby || seen.Running != "yes" || !onlyConnectsFail(seen) || seen.FailsFrom(r.owner) {
+		return nil
+	}
+	for i := range r.evidence {
+		if e := &r.evidence[i]; e.Failure == forestall.ProbeInconclusive && s.current(e, now) && !seen.PassesFrom(e.Vantage) {
+			nodes = append(nodes, e.Vantage)
+		}
+	}
+	if !slices.Contains(nodes, r.owner) {
+		return nil
+	}
+	slices.Sort(nodes)
+	return slices.Compact(nodes)
 }
 
 // Dials returns the addresses, by resource, that the leader should check with a TCP

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/server/internal/facts"
 )
 
 // pair is a PostgreSQL group with a primary on east-1 and a standby on west-1.
@@ -146,7 +147,7 @@ func TestStandbyBehindFirewallIsBlocked(t *testing.T) {
 		"added later":      {open, closed, 15, "[east-1 east-2]"},
 		"a short outage":   {open, closed, 1, "[]"},
 		"removed":          {closed, open, 1, "[]"},
-		"one node reaches": {open, "+west-1 -east-1 +east-2", 15, "[]"},
+		"one node reaches": {open, "+west-1 -east-1 +east-2", 15, "[east-1]"},
 		"it is down":       {open, "-west-1 -east-1 -east-2", 15, "[]"},
 	} {
 		s, got := newStore(t), ""
@@ -164,5 +165,29 @@ func TestStandbyBehindFirewallIsBlocked(t *testing.T) {
 		if got != c.want {
 			t.Errorf("%s: blocked from %s, want %s", name, got, c.want)
 		}
+	}
+}
+
+func TestFirewalledNodeDoesNotFailStandbyWithoutPrimary(t *testing.T) {
+	db := pair{state{resources: []forestall.Resource{{ID: "shop-1", Group: "shop", Node: "west-1", Role: forestall.RoleStandby, Address: "standby:5432"}}}}
+	s := newStore(t)
+	for i := range 10 {
+		s.Tick(db, at(i))
+		for _, node := range []forestall.NodeID{"west-1", "east-2"} {
+			e := probe(at(i), 0)
+			switch {
+			case i < 5:
+			case node == "west-1": // it has no primary to replicate from
+				e.Signal, e.Failure = e.Signal+forestall.InconclusiveSuffix, forestall.ProbeInconclusive
+			default:
+				e.Value, e.Failure = 1, forestall.ProbeNoConnection
+			}
+			observed := map[forestall.NodeID][]forestall.Observed{"west-1": {{Resource: "shop-1", Running: "yes", At: at(i)}}}
+			s.Report(node, at(i), []forestall.Evidence{e}, observed[node], nil)
+		}
+	}
+	seen := s.View(db, at(9)).Seen["shop-1"]
+	if c := facts.ConditionOf(&db.resources[0], true, &seen, at(9)); c.Reach != facts.PartlyReachable {
+		t.Errorf("reach %v, so a failover would be blocked: %+v", c.Reach, seen)
 	}
 }

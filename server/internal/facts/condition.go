@@ -143,7 +143,7 @@ func reachOf(seen *Observation) Reach {
 		return Reachable
 	case seen.Isolated:
 		return Isolated
-	case passes:
+	case passes, len(seen.UndecidedOn) > 0:
 		return PartlyReachable
 	case seen.Commits, seen.Serving, seen.Fault != "" && seen.Failure == forestall.ProbeWrongResponse:
 		return Overloaded

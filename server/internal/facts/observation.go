@@ -32,8 +32,11 @@ type Observation struct {
 	FailingFrom  []forestall.NodeID `json:"failing_from,omitempty"`
 	PassingFrom  []forestall.NodeID `json:"passing_from,omitempty"`
 	FailingSince time.Time          `json:"failing_since,omitzero"`
-	// BlockedFrom lists the nodes that cannot connect to a standby whose probes pass only on its own node.
+	// BlockedFrom lists the nodes that cannot connect to a standby whose probes pass on its own node.
 	BlockedFrom []forestall.NodeID `json:"blocked_from,omitempty"`
+	// UndecidedOn is set for a running standby whose probes fail only because other nodes cannot connect. It
+	// lists the nodes, including its own, whose probes are inconclusive, as they are once its primary is gone.
+	UndecidedOn []forestall.NodeID `json:"undecided_on,omitempty"`
 	// Failure is the most specific way in which the probes fail, and FailureWhy describes it.
 	Failure    forestall.ProbeFailure `json:"failure,omitempty"`
 	FailureWhy string                 `json:"failure_why,omitempty"`

@@ -90,7 +90,7 @@ func readiness(d Destination) Finding {
 		return Finding{Why: id + " " + d.Seen.Service.Describe()}
 	case d.fails() && slices.ContainsFunc(d.Seen.FailingFrom, d.credits):
 		return Finding{Why: "probes of " + id + " fail from " + Names(d.Seen.FailingFrom)}
-	case !failover && len(d.Seen.BlockedFrom) > 0: // after a failure, serving its own host's clients is better than nothing
+	case !failover && len(d.Seen.BlockedFrom) > 0 && !d.Seen.ReachedFromOthers(d.Node): // after a failure, serving its own host's clients is better than nothing
 		return Finding{Why: Names(d.Seen.BlockedFrom) + " cannot connect to " + id}
 	case failover && d.Spec.WriterPolicy != forestall.Multi && d.Runs():
 		// A standby cannot be ready without its primary. Had it stopped replicating earlier, it would
@@ -106,7 +106,7 @@ func readiness(d Destination) Finding {
 // that is only slow is better than a source that has failed. One that no other node reaches is no better
 // than an isolated source.
 func (d Destination) fails() bool {
-	if d.Source.Reach == Isolated && slices.Equal(d.Seen.PassingFrom, []forestall.NodeID{d.Node}) {
+	if d.Source.Reach == Isolated && slices.Equal(slices.Concat(d.Seen.PassingFrom, d.Seen.UndecidedOn), []forestall.NodeID{d.Node}) {
 		return true
 	}
 	return d.Failing() && (d.Reach != Overloaded || d.Kind != forestall.Failover)

@@ -74,6 +74,11 @@ func (s Survey) verifyDestination(in *situation.Snapshot, o outcome) forestall.P
 		p = pending(unprotected(situation.GuardNodeCheck, fmt.Sprintf("%s has not completed a takeover check yet", node), "wait a few seconds"))
 	default:
 		warnings := []string{migrationWarning(in), onNode(source.Node, source.Warning), onNode(node, c.Warning)}
+		for _, m := range k.Standbys {
+			if m.Seen != nil && len(m.Seen.BlockedFrom) > 0 {
+				warnings = append(warnings, blockedPort(m))
+			}
+		}
 		if c.MoveBlocker != "" && !o.placed {
 			warnings = append(warnings, "a switchover would fail: "+onNode(node, c.MoveBlocker))
 		}
@@ -94,13 +99,16 @@ func unfitStandby(k *situation.Group, id forestall.ResourceID) (forestall.Protec
 			return finding(guard, string(m.ID), m.Seen.Mismatch), true
 		case !m.Seen.PassesFrom(m.Node) || m.Seen.ReachedFromOthers(m.Node):
 		case len(m.Seen.BlockedFrom) > 0:
-			return unprotected(guard, fmt.Sprintf("%s cannot connect to the standby %s at %s", facts.Names(m.Seen.BlockedFrom), m.ID, m.Address),
-				fmt.Sprintf("allow that port in the firewall of %s, and check that the standby listens on that address", m.Node)), true
+			return unprotected(guard, blockedPort(m), fmt.Sprintf("allow that port in the firewall of %s, and check that the standby listens on that address", m.Node)), true
 		case k.In.Now.Sub(m.PhaseSince) < settleWithin && k.Source != nil && k.Source.Seen.ReachedFromOthers(k.Source.Node):
 			return pending(unprotected(guard, fmt.Sprintf("no other node has reached %s yet", m.ID), "wait a few seconds")), true
 		}
 	}
 	return forestall.Protection{}, false
+}
+
+func blockedPort(m *situation.Member) string {
+	return fmt.Sprintf("%s cannot connect to the standby %s at %s", facts.Names(m.Seen.BlockedFrom), m.ID, m.Address)
 }
 
 // finding returns the status for a text of the form "problem; remedy". Several such lines stay together.
