@@ -48,17 +48,17 @@ func (a *Agent) describeHost(ctx context.Context, q discovered.Query) (inv disco
 	} else if denied := a.permit(discovered.Spec("discovered", discovered.Finding{Type: discovered.Unit, Name: q.Unit, Node: a.self()})); denied != nil {
 		inv.Unit = discovered.UnitState{Installed: inv.Unit.Installed, Running: inv.Unit.Running, Unusable: denied.Error()}
 	} else if inv.Unit.Running {
-		inv.Unit.HTTP = a.servesPages(ctx, q, inv.Findings)
+		inv.Unit.HTTP = a.speaksHTTP(ctx, q, inv.Findings)
 	}
 	return inv, err
 }
 
-// servesPages reports whether the queried unit passes discovered.PageProbe in half of a probe's timeout. A slower
-// page would cause false failures.
-func (a *Agent) servesPages(ctx context.Context, q discovered.Query, findings []discovered.Finding) bool {
+// speaksHTTP reports whether the queried unit passes discovered.HangProbe in half of a probe's timeout. A slower
+// response would cause false failures.
+func (a *Agent) speaksHTTP(ctx context.Context, q discovered.Query, findings []discovered.Finding) bool {
 	for _, f := range findings {
 		if f.Node, f.Port = a.self(), cmp.Or(q.Port, f.Port); f.Name == q.Unit && !f.Database() && slices.Contains(f.Ports, f.Port) {
-			spec := discovered.PageProbe()
+			spec := discovered.HangProbe()
 			spec.Timeout = forestall.Duration(500 * time.Millisecond)
 			probe := a.parts.Probes[spec.Type]
 			return probe != nil && probe(ctx, probes.Target{Address: f.Address(), Spec: spec}).Verdict == probes.Pass

@@ -14,7 +14,8 @@ import (
 type HTTPCheck struct {
 	// Method is the HTTP method. Default: GET.
 	Method string `json:"method,omitempty"`
-	// Path is the request path, starting with a slash. Required.
+	// Path is the request path, starting with a slash. A probe with the method OPTIONS may use *
+	// instead, to which a proxy responds without its upstream. Required.
 	Path string `json:"path"`
 	// Status is the expected status code. A file may also give a range or a list, such as
 	// [200-399, 401], which is stored as statuses. Groups that were created by release 0.3.0 or
@@ -82,6 +83,13 @@ func (s GroupSpec) httpChecks() iter.Seq2[string, *HTTPCheck] {
 			visit("process.serve", p.Serve)
 		}
 	}
+}
+
+// asksServer reports whether c is the request OPTIONS * (RFC 9110, 9.3.7).
+func (c *HTTPCheck) asksServer() bool { return c != nil && c.Method == "OPTIONS" && c.Path == "*" }
+
+func (s GroupSpec) asksServers() bool {
+	return slices.ContainsFunc(s.Probes, func(p ProbeSpec) bool { return p.HTTP.asksServer() })
 }
 
 func (s GroupSpec) listsStatuses() bool {

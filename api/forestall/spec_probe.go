@@ -131,7 +131,7 @@ func (s GroupSpec) validateProbes(f *fieldChecker) {
 				f.add(at("type"), p.Type, "this probe type requires driver "+d.Driver+", which supplies the credentials")
 			}
 		}
-		if p.Type == "http" && (p.HTTP == nil || !strings.HasPrefix(p.HTTP.Path, "/")) {
+		if p.Type == "http" && (p.HTTP == nil || !strings.HasPrefix(p.HTTP.Path, "/") && !p.HTTP.asksServer()) {
 			f.missing(at("http.path"), "give the request path, starting with /")
 		}
 		if p.Type == "exec" && len(p.Command) == 0 {

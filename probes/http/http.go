@@ -114,11 +114,13 @@ func request(ctx context.Context, address, host string, c forestall.HTTPCheck, s
 	if secure != nil {
 		scheme = "https://"
 	}
-	req, err := http.NewRequestWithContext(ctx, method, scheme+address+c.Path, nil)
+	req, err := http.NewRequestWithContext(ctx, method, scheme+address+strings.TrimPrefix(c.Path, "*"), nil)
 	if err != nil {
 		return response{}, "", probes.Unclear(fmt.Errorf("%s %s: %w", method, c.Path, err))
 	}
-	req.Host = cmp.Or(host, req.Host)
+	if req.Host = cmp.Or(host, req.Host); c.Path == "*" {
+		req.URL.Opaque = c.Path
+	}
 	req.Header.Set("User-Agent", "forestall-probe")
 	began := time.Now()
 	conn, err := probes.Dial(ctx, "tcp", address)

@@ -237,3 +237,11 @@ func TestAskOmitsPathAndQueryFromResult(t *testing.T) {
 		}
 	}
 }
+
+func TestOptionsAsteriskReachesNoHandler(t *testing.T) {
+	s := httptest.NewServer(http.NotFoundHandler()) // net/http responds to OPTIONS * itself
+	defer s.Close()
+	if summary, err := Check(t.Context(), s.Listener.Addr().String(), forestall.HTTPCheck{Method: "OPTIONS", Path: "*"}); err != nil {
+		t.Error(summary, err)
+	}
+}

@@ -108,6 +108,8 @@ func TestProtectedServiceSurvivesHostLoss(t *testing.T) {
 	s.expectOutput("s2", "forestall protect nginx.service", "created", "if s1 is lost", ":8080")
 	s.expectOutput("s3", "forestall protect nginx", "group nginx unchanged")
 	s.await("s3", page, "page of s1")
+	// A dead upstream is no fault of nginx, but a hang is.
+	s.run("s1", `sed -i 's,try_files.*,proxy_pass http://127.0.0.1:1;,' /etc/nginx/sites-enabled/default; systemctl reload nginx; sleep 15; systemctl is-active nginx`)
 	s.run("s1", "systemctl kill --signal STOP nginx") // the kernel still accepts its connections
 	s.await("s1", "forestall group describe nginx", `if s[23] is lost`)
 	active := regexp.MustCompile(`page of (s[23])`).FindStringSubmatch(s.run("s1", "%s", page))
@@ -128,6 +130,12 @@ func TestCreateReportsWhatNeedsAnOperator(t *testing.T) {
 	s.fails("s1", "forestall create redis cache --nodes s1,s2", "allow that port in the firewall of s2")
 	s.run("s2", "nft delete table inet f")
 	s.expectOutput("s1", "forestall create redis cache --nodes s1,s2", `protection +protected`)
+
+	// One host that cannot connect does not block a failover.
+	s.run("s2", "nft 'add table inet f; add chain inet f in { type filter hook input priority 0; }; add rule inet f in ip saddr %s tcp dport 6381 drop'", addresses["s3"])
+	s.await("s2", "forestall group describe cache", "s3 cannot connect to the standby")
+	s.powerOff("s1")
+	s.await("s2", `REDISCLI_AUTH=$(forestall secret show cache app) timeout 5 redis-cli -e -p 6380 set k v`, "OK")
 }
 
 func TestProtectAdoptsPackagedDatabases(t *testing.T) {

@@ -243,7 +243,7 @@ func TestReleasedDatabasesAreProtectedAgain(t *testing.T) {
 	} {
 		s.run("s1", "forestall create %s %[1]s --nodes s1,s2; forestall secret show %[1]s app > password", c.driver)
 		s.expectOutput("s1", "forestall group release --yes "+c.driver, "it logs to "+resources)
-		s.run("s1", "truncate -s 20M %s%s-1/log/stderr; logrotate /etc/logrotate.d/%[2]s-%[2]s-1.service; test -s %[1]s%[2]s-1/log/stderr.1", resources, c.driver)
+		s.run("s1", "truncate -s 20M %s%s-1/log/stderr; logrotate --state /dev/null /etc/logrotate.d/%[2]s-%[2]s-1.service; test -s %[1]s%[2]s-1/log/stderr.1", resources, c.driver)
 		protect := "forestall protect " + c.driver + " --nodes s1,s3 --yes" + c.flags
 		s.fails("s1", protect, "released standbys")
 		s.run("s2", "systemctl disable --now %s-%[1]s-2", c.driver)

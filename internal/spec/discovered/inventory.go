@@ -17,10 +17,10 @@ type Query struct {
 	Port   int    `json:"port,omitempty"` // its port, if the operator has selected one
 }
 
-// PageProbe returns the probe with which a web service is detected, and then checked. Any response but a
-// server error shows that the service works, because the path / may need a login or a host name.
-func PageProbe() forestall.ProbeSpec {
-	return forestall.ProbeSpec{Name: "page", Type: "http", HTTP: &forestall.HTTPCheck{Path: "/", Statuses: "200-499"}}
+// HangProbe returns the probe with which a web service is detected, and then checked. It must not request a page:
+// that would fail with the service's upstream or database, and no standby would do better.
+func HangProbe() forestall.ProbeSpec {
+	return forestall.ProbeSpec{Name: "responds", Type: "http", HTTP: &forestall.HTTPCheck{Method: "OPTIONS", Path: "*", Statuses: "200-599"}}
 }
 
 // Inventory describes what a host offers to a new group.
@@ -39,7 +39,7 @@ type UnitState struct {
 	Unusable  string `json:"unusable,omitempty"` // why the systemd driver would reject it
 	Data      string `json:"data,omitempty"`     // a file or directory in which it evidently keeps data
 	Package   string `json:"package,omitempty"`  // the Debian package of its program
-	HTTP      bool   `json:"http,omitempty"`      // it passes PageProbe
+	HTTP      bool   `json:"http,omitempty"`      // it passes HangProbe
 }
 
 // Host is a node with its inventory.

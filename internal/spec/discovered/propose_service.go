@@ -70,8 +70,8 @@ func (b *builder) service() error {
 		return nil
 	}
 	if len(selectHosts(running, func(h Host) bool { return h.Unit.HTTP })) == len(running) {
-		spec.Probes = []forestall.ProbeSpec{PageProbe()}
-		b.note("It is checked with GET / on port %d; if it has a health page, put that path in the spec.", port)
+		spec.Probes = []forestall.ProbeSpec{HangProbe()}
+		b.note("Its probe checks only that port %d responds to HTTP; if it has a health page, add that to the spec.", port)
 	} else {
 		b.note("The only check is a TCP connect to port %d; add probes to the spec to detect a hung service.", port)
 	}
