@@ -101,7 +101,8 @@ func (h *host) join(ctx context.Context, token tlsx.HostToken, agentOnly bool) e
 		return h.fail(ctx, a, err)
 	}
 	if n := len(admitted.GetServers()); !h.Server && !agentOnly && n < 3 {
-		h.progress("warning: the cluster has only %s, but this token admits no further one; to make this host a server, run forestall leave and join with a new token", format.Count(n, "server"))
+		h.progress("this host is only an agent, because the token admits no further server. The cluster has %s so far; "+
+			"unless other hosts are joining now, run forestall leave here, and join with a new token", format.Count(n, "server"))
 	}
 	voters := 0
 	if admitted.GetLoginTokenId() != "" {
