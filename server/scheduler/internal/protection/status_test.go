@@ -59,7 +59,7 @@ func TestStandbyThatWouldNotServeIsNoProtection(t *testing.T) {
 		"": func(*situation.Member) {},
 		"east-1 cannot connect to the standby shop-2": func(m *situation.Member) { m.Seen.BlockedFrom = []forestall.NodeID{"east-1"} },
 		"shop-2: no locale / install it":              func(m *situation.Member) { m.Seen.Mismatch = "no locale; install it" },
-		"/ wait a few seconds":                        func(m *situation.Member) { m.PhaseSince = fixture.Noon },
+		"/ wait a few seconds":                        func(m *situation.Member) { m.PhaseSince, m.Seen.PassingFrom = fixture.Noon, nil },
 	} {
 		in := fixture.Base()
 		change(&in.Members[1])

@@ -97,7 +97,7 @@ func unfitStandby(k *situation.Group, id forestall.ResourceID) (forestall.Protec
 		case m.ID != id || m.Seen == nil:
 		case m.Seen.Mismatch != "":
 			return finding(guard, string(m.ID), m.Seen.Mismatch), true
-		case !m.Seen.PassesFrom(m.Node) || m.Seen.ReachedFromOthers(m.Node):
+		case m.Tier != forestall.Hot || !k.Condition(m).Runs() || m.Seen.ReachedFromOthers(m.Node):
 		case len(m.Seen.BlockedFrom) > 0:
 			return unprotected(guard, blockedPort(m), fmt.Sprintf("allow that port in the firewall of %s, and check that the standby listens on that address", m.Node)), true
 		case k.In.Now.Sub(m.PhaseSince) < settleWithin && k.Source != nil && k.Source.Seen.ReachedFromOthers(k.Source.Node):
