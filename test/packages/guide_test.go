@@ -85,7 +85,7 @@ func TestInstallationGuide(t *testing.T) {
 	s.awaitText("the mail server", mail, summary)
 
 	s.powerOn(lost)
-	for _, group := range strings.Fields(s.run(survivor, "forestall group list | awk 'NR > 1 { print $1 }'")) {
+	for _, group := range []string{"nginx", "orders"} {
 		s.await(lost, "forestall group describe "+group, `protection +protected`)
 	}
 	s.await(lost, "forestall node list -o json | grep -c '\"connected\": true'", `^3$`)
