@@ -39,7 +39,7 @@ type UnitState struct {
 	Unusable  string `json:"unusable,omitempty"` // why the systemd driver would reject it
 	Data      string `json:"data,omitempty"`     // a file or directory in which it evidently keeps data
 	Package   string `json:"package,omitempty"`  // the Debian package of its program
-	HTTP      bool   `json:"http,omitempty"`      // it passes HangProbe
+	HTTP      bool   `json:"http,omitempty"`     // it passes HangProbe
 }
 
 // Host is a node with its inventory.
