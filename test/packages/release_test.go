@@ -198,7 +198,7 @@ func TestReleasedStandbysReplicateAfterPowerLoss(t *testing.T) {
 	)
 	s.await("s2", asPostgres+"psql -h "+resources+"orders-*/run -p 5433"+countRows, "^1$")
 	s.await("s1", asPostgres+"psql -Atc 'select count(*), pg_is_in_recovery() from t'", `^1\|t$`)
-	s.run("s1", "systemctl is-active postgresql@%s-main; grep -x auto /etc/postgresql/*/main/start.conf", version)
+	s.await("s1", "systemctl is-active postgresql@"+version+"-main; grep -x auto /etc/postgresql/*/main/start.conf", "")
 	s.await("s1", maria+"'create database a; create table a.t select 7'", "")
 	s.await("s2", maria+"'select *, @@read_only from a.t'", `^7\t(1|ON)$`)
 	s.await("s1", redis+addresses["s1"]+" set n 7", "OK")
