@@ -158,6 +158,13 @@ process: {command: [/usr/bin/shop, serve, --listen, "${address}", --data, "${dat
 	}
 	each(func(w releasedWorkload) { s.await("s2", w.write, "^3$") })
 
+	// A stop waits for a process that the agent has started.
+	s.run("s2", "systemctl stop postgres-orders-1 mysql-maria-1 redis-cache-1")
+	for log, clean := range map[string]string{"orders": "database system is shut down", "maria": "Shutdown complete", "cache": "ready to exit"} {
+		s.run("s2", "tail -qn 3 %s%s-*/log/stderr | grep %q", resources, log, clean)
+	}
+	s.run("s2", "systemctl start postgres-orders-1 mysql-maria-1 redis-cache-1")
+
 	t.Log(s.run("s2", "forestall leave --yes; rm /etc/forestall/{password,clients,env}"))
 	s.purge("s2")
 	s.run("s2", "systemctl reload postgres-orders-1; systemctl stop postgres-orders-1; /usr/lib/postgresql/*/bin/pg_controldata %sorders-1/data | grep 'state: *shut down$'; systemctl start postgres-orders-1", resources)

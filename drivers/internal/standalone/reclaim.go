@@ -44,7 +44,7 @@ func Reclaim(ctx context.Context, unit string, settings ...string) error {
 		return nil
 	}
 	text := "# Forestall manages this server. A release of its group replaces this file.\n[Service]\nRestart=no\nRestartForceExitStatus=\n" + strings.Join(append(settings, ""), "\n")
-	return errors.Join(writeUnitFile(ctx, dropIn(unit), text), disable(ctx, unit))
+	return errors.Join(os.RemoveAll(stopDropIn(unit)), writeUnitFile(ctx, dropIn(unit), text), disable(ctx, unit))
 }
 
 // Restore undoes Reclaim, for an adoption that is rolled back.

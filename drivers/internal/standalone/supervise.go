@@ -49,7 +49,10 @@ func Installed(ctx context.Context, unit string) bool {
 func (s Service) supervise(ctx context.Context, unit string) error {
 	p, err := show(ctx, unit)
 	if err == nil && p["MainPID"] != strconv.Itoa(s.Main.PID) {
-		if err = startAround(ctx, unit, s.Main.PID); err == nil {
+		if err = writeUnitFile(ctx, stopDropIn(unit), s.stopSettings(unit)); err == nil {
+			err = startAround(ctx, unit, s.Main.PID)
+		}
+		if err == nil {
 			p, err = show(ctx, unit)
 		}
 	}
@@ -63,6 +66,22 @@ func (s Service) supervise(ctx context.Context, unit string) error {
 		go s.reap(context.WithoutCancel(ctx), unit)
 	}
 	return errors.Join(removeTemporaryFiles(ctx, unit), s.moveTo(p["ControlGroup"]))
+}
+
+// stopDropIn returns the path of the drop-in with stopSettings, which lasts until the next boot.
+func stopDropIn(unit string) string {
+	return filepath.Join("/run/systemd/system", unit+".d", "zzz-stop.conf")
+}
+
+// stopSettings make a stop wait for the server. systemd does not wait for a main process that it has not
+// started, and would kill it while it saves its data.
+func (s Service) stopSettings(unit string) string {
+	signal, argument := `trap '' TERM; systemctl kill -- "$0"`, unit
+	if s.StopSignal != "" {
+		signal, argument = `kill -s "$0" "$MAINPID"`, s.StopSignal
+	}
+	script := `[ -z "$MAINPID" ] || { ` + signal + `; while kill -0 "$MAINPID" 2>/dev/null; do sleep 0.1; done; }`
+	return releasedHeader + "[Service]\nExecStop=+" + CommandLine("/bin/sh", "-c", script, argument) + "\n"
 }
 
 func temporaryDropIn(unit string) string {

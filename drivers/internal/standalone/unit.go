@@ -51,9 +51,8 @@ func (s Service) unitText() string {
 		fmt.Fprintf(&b, "ExecStartPre=+%s\n", CommandLine("/bin/sh", "-c", `[ -d "$0" ] || install -d -o "$1" "$0"`, s.SocketDir, s.Account.Name))
 	}
 	fmt.Fprintf(&b, "ExecStart=%s\n", CommandLine(s.Command...))
-	if s.StopSignal != "" { // systemd itself would not wait for a main process that is not its child
-		const stop = `[ -z "$MAINPID" ] || { kill -s "$0" "$MAINPID"; while kill -0 "$MAINPID" 2>/dev/null; do sleep 0.1; done; }`
-		fmt.Fprintf(&b, "ExecStop=%s\nKillMode=mixed\n", CommandLine("/bin/sh", "-c", stop, s.StopSignal))
+	if s.StopSignal != "" {
+		fmt.Fprintf(&b, "KillSignal=SIG%s\nKillMode=mixed\n", s.StopSignal)
 	}
 	fmt.Fprintf(&b, "TimeoutStopSec=%dms\n%sOOMPolicy=continue\nTasksMax=infinity\nLimitNOFILE=65536\n", cmp.Or(s.StopTimeout, time.Hour).Milliseconds(), restartSettings)
 	if s.Role == Active { // a service is not expected to exit at all
