@@ -49,9 +49,7 @@ func (d *Driver) releaseAdopted(ctx context.Context, ref drivers.Ref, p resource
 		return "", err
 	}
 	message = supervision + "; " + message
-	d.reloads.Delete(ref.Dir)
-	d.drifts.Delete(p.String())
-	closeReserve(p)
+	d.forget(ref, p)
 	if runs && q.Bears(p.Marker()) { // it still uses the resource's directory
 		if standalone.UnitOf(ctx, q.PID) == "" {
 			message += fmt.Sprintf("; stop process %d before you start its service", q.PID)

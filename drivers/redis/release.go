@@ -68,7 +68,15 @@ func (d *Driver) release(ctx context.Context, ref drivers.Ref, p resourceDir, r 
 	if err != nil {
 		return "", err
 	}
+	defer d.forget(ref, p) // status checks would connect again while the state file exists
 	return message + note, durable.Remove(p.At(string(stateFile)))
+}
+
+// forget drops what the driver holds for a released server, including its own connection.
+func (d *Driver) forget(ref drivers.Ref, p resourceDir) {
+	d.reloads.Delete(ref.Dir)
+	d.drifts.Delete(p.String())
+	closeReserve(p)
 }
 
 // liftRestrictions lets the operator promote a running server. The user of client_password_file gets all commands, as with
