@@ -52,7 +52,7 @@ if [ -f "${conf%/*}/start.conf" ]; then echo manual > "${conf%/*}/start.conf"; f
 [ -S "$socket" ] || socket=
 sql() { "$(command -v mariadb || command -v mysql)" -N ${socket:+-S "$socket"} "$@"; }
 [ "$(sql -e 'SELECT @@port')" = "$port" ] || { echo "root cannot log in to the server on port $port through the default socket" >&2; exit 1; }
-! sql -e 'SHOW PROCESSLIST' | grep -qw forestall_replica || ` + releasedStandbys + `
+! sql -e 'SHOW PROCESSLIST' | grep -q 'forestall.*Binlog Dump' || ` + releasedStandbys + `
 # Create Forestall's account.
 printenv FORESTALL_PASSWORD | forestall preflight mysql --sql --password-file /dev/stdin | sql
 # If the server lacks options for replication, add them and RESTART it.
@@ -71,7 +71,7 @@ fi
 host=127.0.0.1
 cli PING > /dev/null 2>&1 || host=$address
 cli PING > /dev/null
-! cli CLIENT LIST TYPE replica | grep -q ' user=forestall ' || ` + releasedStandbys + `
+! cli CLIENT LIST TYPE replica | grep -q ' user=forestall[ /]' || ` + releasedStandbys + `
 # If the server listens only on localhost, add the node's address.
 bind=$(cli CONFIG GET bind | tail -n 1)
 case $bind in 127.0.0.1 | '127.0.0.1 ::1' | '127.0.0.1 -::1') cli CONFIG SET bind "$bind $address" > /dev/null ;; esac
