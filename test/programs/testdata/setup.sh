@@ -31,7 +31,7 @@ cp /srv/app/entrypoint.sh /image
 install /dev/fd/0 /image/www/cgi-bin/index.cgi <<'END'
 #!/bin/sh
 sleep 0.2
-printf 'Content-Type: text/plain\r\nContent-Length: 2\r\n\r\nok'
+printf 'Content-Type: text/plain\r\nContent-Length: 2\r\nConnection: close\r\n\r\nok'
 END
 tar -C /image -c . | podman import --change 'ENTRYPOINT ["/entrypoint.sh"]' - localhost/web
 tar -C "$2" -c shop | podman import --change 'ENTRYPOINT ["/shop"]' - localhost/shop:1.3
