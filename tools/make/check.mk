@@ -68,6 +68,13 @@ check-dev:
 # have a session, which gets as much CPU time as a whole test cluster (see autogroup in sched(7)).
 check-smoke:
 	+@$(call run,smoke)
-check-smoke: export SMOKE := -skip='DevRunsScenariosHeadless|DemoMovesBeforeTheCrash'
+check-smoke: export SMOKE := -parallel 3 -skip='DevRunsScenariosHeadless|DemoMovesBeforeTheCrash'
+
+# Each of these suites mostly waits, and leaves about three quarters of two cores idle.
+.PHONY: check-hosts-ui check-hosts-root
 check-hosts:
-	+@$(call run-built,test-ui $(ROOT_SUITES))
+	+@$(MAKE) --jobs=2 check-hosts-ui check-hosts-root
+check-hosts-ui:
+	+@$(call run-built,test-ui)
+check-hosts-root:
+	+@$(call run-built,$(ROOT_SUITES))
