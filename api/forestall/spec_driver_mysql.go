@@ -16,25 +16,27 @@ var mysqlDriver = driverEntry{
 		Driver: "mysql", Kinds: []Kind{Database}, HoldsData: true, Fenceable: true, Synchronous: true, Adoption: true, Preflight: true, RejoinCopies: true,
 		StandbysAreClients: true, Keys: DriverKeys{Sync: "mysql.sync", SyncPolicy: "mysql.sync_policy"},
 	},
-	present:      func(s GroupSpec) bool { return s.MySQL != nil },
-	sectionHint:  "with at least mysql.password_file",
-	defaults:     func(s GroupSpec) GroupSpec { s.MySQL = s.MySQL.withDefaults(); return s },
-	validate:     GroupSpec.validateMySQL,
-	configure:    GroupSpec.mysqlCapabilities,
-	defaultProbe: mysqlProbe,
-	probeFields:  []string{"password_file"},
-	access:       GroupSpec.mysqlAccess,
-	accounts:     GroupSpec.mysqlAccounts,
-	delay:        GroupSpec.mysqlWithDelay,
-	delayed:      func(s GroupSpec) bool { return s.MySQL.Delay() > 0 },
+	present:       func(s GroupSpec) bool { return s.MySQL != nil },
+	sectionHint:   "with at least mysql.password_file",
+	defaults:      func(s GroupSpec) GroupSpec { s.MySQL = s.MySQL.withDefaults(); return s },
+	validate:      GroupSpec.validateMySQL,
+	configure:     GroupSpec.mysqlCapabilities,
+	defaultProbe:  mysqlProbe,
+	probeFields:   []string{"password_file"},
+	keywordFields: []string{"tls"},
+	access:        GroupSpec.mysqlAccess,
+	accounts:      GroupSpec.mysqlAccounts,
+	delay:         GroupSpec.mysqlWithDelay,
+	delayed:       func(s GroupSpec) bool { return s.MySQL.Delay() > 0 },
 	features: []feature{
 		{7, probers, "the mysql driver", always},
+		{8, agents, "mysql.tls", func(s GroupSpec) bool { return s.MySQL.TLS != "" }},
 		{8, agents, "mysql.client_password_file", func(s GroupSpec) bool { return s.mysqlClient().used() }},
 		{8, agents, "mysql.settings." + relayFlushSetting, func(s GroupSpec) bool { return s.MySQL.Options()[relayFlushSetting] != "" }},
 	},
 	changes: FieldChanges{
 		Live:       []string{"copy_rate", "max_lag", "max_retained_binlog", "drain_for", "stop_grace", "sync", "sync_policy", "adopt_replicas"},
-		Reload:     []string{"password_file", "client_password_file", "client_user", "client_database", "settings"},
+		Reload:     []string{"password_file", "client_password_file", "client_user", "client_database", "settings", "tls"},
 		Restart:    []string{"server", "port"},
 		Replace:    []string{"binlog_dir"},
 		Immutable:  []string{"os_user"},
@@ -68,6 +70,10 @@ type MySQLSpec struct {
 	// manages, such as read_only, are rejected. With sync_relay_log: "1", a synchronous standby flushes
 	// each event before it acknowledges it.
 	Settings map[string]string `json:"settings,omitempty" redact:"true"`
+	// TLS can be issued, which gives each server a certificate from the cluster's CA and renews
+	// it, or disable. With issued, standbys verify their source. Default: issued for a new group, unless
+	// it has a certificate of its own or adopts a MariaDB server, which would need a restart.
+	TLS string `json:"tls,omitempty"`
 	// BinlogDir is an existing directory on each node. The servers that Forestall creates keep
 	// their binary and relay logs in subdirectories of it. Default: the resource's directory.
 	BinlogDir string `json:"binlog_dir,omitempty" names:"file"`

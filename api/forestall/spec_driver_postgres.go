@@ -37,6 +37,7 @@ var postgresDriver = driverEntry{
 		{6, servers, "postgres.slots", func(s GroupSpec) bool { return len(s.Postgres.Slots) > 0 }},
 		{6, agents, "postgres.pgbackrest and postgres.restore", GroupSpec.UsesBackups},
 		{6, agents, "postgres.standby_of", func(s GroupSpec) bool { return s.Postgres.StandbyOf != "" }},
+		{8, agents, "postgres.tls: disable", func(s GroupSpec) bool { return s.Postgres.TLS == tlsDisable }},
 		{8, agents, "postgres.client_password_file", func(s GroupSpec) bool { return s.postgresClient().used() }},
 	},
 	changes: FieldChanges{
@@ -135,7 +136,8 @@ type PostgresSpec struct {
 	// Barman and pg_receivewal. Default: none.
 	Slots []string `json:"slots,omitempty"`
 	// TLS can be issued, which gives each server a certificate from the cluster's CA and
-	// renews it. Replication then uses sslmode verify-full. Default: none.
+	// renews it, or disable. With issued, replication uses sslmode verify-full. Default: issued for a
+	// new group, unless it has TLS settings or a certificate of its own.
 	TLS string `json:"tls,omitempty"`
 	// PgBackRest is the group's stanza. Forestall archives WAL to it, creates standbys from its
 	// backups and uses it for point-in-time recovery. Default: none.
@@ -280,8 +282,8 @@ func isSettingName(s string) bool {
 	return PlainRole(strings.ToLower(space)) && (!custom || PlainRole(strings.ToLower(name)))
 }
 
-// TLSIssued is the value of PostgresSpec.TLS with which servers use certificates from
-// the cluster's CA.
+// TLSIssued is the value of PostgresSpec.TLS, MySQLSpec.TLS and RedisSpec.ReplicationTLS with which
+// servers use certificates from the cluster's CA.
 const TLSIssued = "issued"
 
 func (s GroupSpec) postgresCapabilities(c Capabilities) Capabilities {
@@ -316,6 +318,9 @@ func (s GroupSpec) postgresCrossSite() (GroupSpec, error) {
 		return s, nil
 	case "disable":
 		return s, &FieldError{Field: "postgres.sslmode", Value: s.Postgres.SSLMode, Remedy: "remove this field, or use verify-full; replication between datacenters requires TLS"}
+	}
+	if s.Postgres.TLS == tlsDisable {
+		return s, &FieldError{Field: "postgres.tls", Value: tlsDisable, Remedy: "remove this field; replication between datacenters requires TLS"}
 	}
 	p := *s.Postgres
 	p.TLS, s.Postgres = TLSIssued, &p

@@ -29,7 +29,7 @@ func (p *PostgresSpec) validateExternalReplication(f *fieldChecker) {
 		f.add("postgres.standby_of", p.StandbyOf, "use the primary's host:port, such as db.example.com:5432")
 	case p.Adopt != nil || p.Restore != nil:
 		f.add("postgres.standby_of", p.StandbyOf, "set only one of standby_of, adopt and restore")
-	case p.TLS != "":
+	case p.TLS == TLSIssued:
 		f.add("postgres.tls", p.TLS, "set this after the cutover, when you remove standby_of; the external primary has no certificate from the cluster's CA")
 	}
 }

@@ -20,6 +20,7 @@ var redisDriver = driverEntry{
 	defaultProbe:      writeProbe("redis"),
 	probeType:         "redis",
 	probeFields:       []string{"password_file", "tls"},
+	keywordFields:     []string{"replication_tls"},
 	access:            GroupSpec.redisAccess,
 	accounts:          GroupSpec.redisAccounts,
 	features: []feature{
@@ -28,10 +29,11 @@ var redisDriver = driverEntry{
 		{6, agents, "redis.adopt", func(s GroupSpec) bool { return s.Redis.Adopt != nil }},
 		{6, probers, "redis.tls", func(s GroupSpec) bool { return s.Redis.TLS != nil }},
 		{6, agents, "redis.modules", func(s GroupSpec) bool { return len(s.Redis.Modules) > 0 }},
+		{8, probers, "redis.replication_tls", func(s GroupSpec) bool { return s.Redis.ReplicationTLS != "" }},
 	},
 	changes: FieldChanges{
 		Live:       []string{"max_lag", "stop_grace", "require_sync", "adopt_replicas"},
-		Reload:     []string{"password_file", "client_password_file", "settings", "users.name", "users.password_file", "users.rules"},
+		Reload:     []string{"password_file", "client_password_file", "settings", "users.name", "users.password_file", "users.rules", "replication_tls"},
 		Restart:    []string{"server", "port", "modules"},
 		Immutable:  []string{"os_user", "tls"},
 		RemoveOnly: []string{"adopt"},
@@ -74,6 +76,10 @@ type RedisSpec struct {
 	Modules []string `json:"modules,omitempty" redact:"true"`
 	// TLS makes the servers accept only TLS connections. Default: no encryption.
 	TLS *RedisTLS `json:"tls,omitempty"`
+	// ReplicationTLS can be issued or disable. With issued, replicas connect to a second port, with TLS and
+	// certificates from the cluster's CA. Clients keep the plain port. Default: issued for a new group,
+	// unless it sets tls or its program lacks TLS.
+	ReplicationTLS string `json:"replication_tls,omitempty"`
 	// Adopt names a running primary to take over instead of creating an empty one.
 	Adopt *RedisAdoptSpec `json:"adopt,omitempty"`
 	// AdoptReplicas lists running replicas of the adopted primary that become standbys

@@ -68,6 +68,9 @@ var specFeatures = []feature{
 	{8, servers, "max_instances", func(s GroupSpec) bool { return s.MaxInstances != 0 }},
 	{8, probers, "generated secrets", usesSecrets},
 	{8, probers, "the HTTP probe OPTIONS *", GroupSpec.asksServers},
+	{8, probers, "the probe option token_file", func(s GroupSpec) bool {
+		return slices.ContainsFunc(s.Probes, func(p ProbeSpec) bool { return p.Options["token_file"] != "" })
+	}},
 	{8, servers, "scratch_data", func(s GroupSpec) bool { return s.ScratchData }},
 	{8, agents, "metrics.port and metrics.scheme", func(s GroupSpec) bool { return s.Metrics.Port != 0 || s.Metrics.Scheme != "" }},
 	{8, probers, "a worker with metrics.port", func(s GroupSpec) bool { return s.Metrics.Port != 0 && s.IsWorker() }},

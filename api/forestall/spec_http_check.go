@@ -16,7 +16,7 @@ type HTTPCheck struct {
 	Method string `json:"method,omitempty"`
 	// Path is the request path, starting with a slash. A probe with the method OPTIONS may use *
 	// instead, to which a proxy responds without its upstream. Required.
-	Path string `json:"path"`
+	Path string `json:"path" redact:"query"`
 	// Status is the expected status code. A file may also give a range or a list, such as
 	// [200-399, 401], which is stored as statuses. Groups that were created by release 0.3.0 or
 	// earlier keep their default of 200. Default: any 2xx.

@@ -12,7 +12,7 @@ import (
 // metrics of Prometheus client libraries and Micrometer are detected automatically.
 type MetricsSpec struct {
 	// Path is the HTTP path to scrape, such as /metrics. Nothing is scraped without it.
-	Path string `json:"path,omitempty"`
+	Path string `json:"path,omitempty" redact:"query"`
 	// Requests selects a counter of completed requests, by name and optional labels.
 	// Default: detected.
 	Requests string `json:"requests,omitempty"`

@@ -69,13 +69,15 @@ func ProbeTypes() map[string]ProbeType {
 		maps.Copy(all, more)
 		return all
 	}
+	token := file("a bearer token")
 	return map[string]ProbeType{
 		"http": {Options: encrypted(map[string]ProbeOption{
-			"host": {Form: `[][A-Za-z0-9_.:-]+`, Remedy: "use the value of the Host header, such as shop.example.org; the default is server_name, or else the resource's address"},
+			"token_file": token,
+			"host":       {Form: `[][A-Za-z0-9_.:-]+`, Remedy: "use the value of the Host header, such as shop.example.org; the default is server_name, or else the resource's address"},
 		}), Subjects: []string{"status", "body", "header:", "json:"}},
 		"tcp":  {Options: map[string]ProbeOption{"port": port}},
 		"exec": {Subjects: []string{"perf:"}},
-		"grpc": {Options: encrypted(map[string]ProbeOption{"service": text("give the service to check; the default is the whole server")})},
+		"grpc": {Options: encrypted(map[string]ProbeOption{"token_file": token, "service": text("give the service to check; the default is the whole server")})},
 		"tls":  {Options: encrypted(nil)},
 		"dns": {Options: map[string]ProbeOption{
 			"port": port,

@@ -181,17 +181,7 @@ func (s GroupSpec) validateSecurityOptions(f *fieldChecker) {
 	if p := s.Process; p != nil {
 		f.optionalPath("process.env_file", p.EnvFile)
 	}
-	if p := s.Postgres; p != nil && p.TLS != "" {
-		oneOf(f, "postgres.tls", p.TLS, TLSIssued)
-		if p.SSLMode != "" && p.SSLMode != "prefer" && p.SSLMode != "require" {
-			f.add("postgres.sslmode", p.SSLMode, "remove this field; with postgres.tls, replication is verified against the cluster's CA")
-		}
-		for _, name := range []string{"ssl", "ssl_cert_file", "ssl_key_file"} {
-			if value, set := p.Settings[name]; set {
-				f.add("postgres.settings."+name, value, "remove this setting or postgres.tls, which manages it")
-			}
-		}
-	}
+	s.validateReplicationTLS(f)
 	if s.Listen != nil {
 		s.Listen.validateTLS(f)
 	}

@@ -1647,6 +1647,7 @@ type DeleteGroupRequest struct {
 	RequestId     string                 `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	ValidateOnly  bool                   `protobuf:"varint,4,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
 	Disposition   Disposition            `protobuf:"varint,5,opt,name=disposition,proto3,enum=forestall.v1.Disposition" json:"disposition,omitempty"`
+	Reason        string                 `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"` // for the audit log
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1714,6 +1715,13 @@ func (x *DeleteGroupRequest) GetDisposition() Disposition {
 		return x.Disposition
 	}
 	return Disposition_DISPOSITION_UNSPECIFIED
+}
+
+func (x *DeleteGroupRequest) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
 }
 
 type DeleteGroupResponse struct {
@@ -10254,14 +10262,15 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\bwarnings\x18\xa4\x03 \x03(\tR\bwarnings\x12\x1e\n" +
 	"\achanged\x18\xc8\x06 \x01(\bH\x00R\achanged\x88\x01\x01B\n" +
 	"\n" +
-	"\b_changed\"\xb9\x01\n" +
+	"\b_changed\"\xd1\x01\n" +
 	"\x12DeleteGroupRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04etag\x18\x02 \x01(\x04R\x04etag\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x03 \x01(\tR\trequestId\x12#\n" +
 	"\rvalidate_only\x18\x04 \x01(\bR\fvalidateOnly\x12;\n" +
-	"\vdisposition\x18\x05 \x01(\x0e2\x19.forestall.v1.DispositionR\vdisposition\"\x82\x01\n" +
+	"\vdisposition\x18\x05 \x01(\x0e2\x19.forestall.v1.DispositionR\vdisposition\x12\x16\n" +
+	"\x06reason\x18\x06 \x01(\tR\x06reason\"\x82\x01\n" +
 	"\x13DeleteGroupResponse\x124\n" +
 	"\tresources\x18\x01 \x03(\v2\x16.forestall.v1.ResourceR\tresources\x125\n" +
 	"\toperation\x18\x02 \x01(\v2\x17.forestall.v1.OperationR\toperation\"\x8f\x05\n" +

@@ -1674,7 +1674,7 @@ type PostgresSpec struct {
 	Slots              []string        `protobuf:"bytes,341,rep,name=slots,proto3" json:"slots,omitempty"`                          // physical replication slots that follow the primary
 	Pgbackrest         *PgBackRestSpec `protobuf:"bytes,360,opt,name=pgbackrest,proto3" json:"pgbackrest,omitempty"`
 	Restore            *RestoreSpec    `protobuf:"bytes,361,opt,name=restore,proto3" json:"restore,omitempty"`
-	Tls                string          `protobuf:"bytes,220,opt,name=tls,proto3" json:"tls,omitempty"`                                                           // issued: use certificates from the cluster's CA.
+	Tls                string          `protobuf:"bytes,220,opt,name=tls,proto3" json:"tls,omitempty"`                                                           // issued (certificates from the cluster's CA) or disable
 	ClientPasswordFile string          `protobuf:"bytes,850,opt,name=client_password_file,json=clientPasswordFile,proto3" json:"client_password_file,omitempty"` // secret:NAME or a path; declares an account for applications
 	ClientUser         string          `protobuf:"bytes,851,opt,name=client_user,json=clientUser,proto3" json:"client_user,omitempty"`
 	ClientDatabase     string          `protobuf:"bytes,852,opt,name=client_database,json=clientDatabase,proto3" json:"client_database,omitempty"`
@@ -2008,6 +2008,7 @@ type MySQLSpec struct {
 	SyncPolicy         string                 `protobuf:"bytes,13,opt,name=sync_policy,json=syncPolicy,proto3" json:"sync_policy,omitempty"`
 	Adopt              *AdoptSpec             `protobuf:"bytes,14,opt,name=adopt,proto3" json:"adopt,omitempty"`
 	AdoptReplicas      []*AdoptSpec           `protobuf:"bytes,15,rep,name=adopt_replicas,json=adoptReplicas,proto3" json:"adopt_replicas,omitempty"`
+	Tls                string                 `protobuf:"bytes,16,opt,name=tls,proto3" json:"tls,omitempty"`                                                            // issued (certificates from the cluster's CA) or disable
 	ClientPasswordFile string                 `protobuf:"bytes,850,opt,name=client_password_file,json=clientPasswordFile,proto3" json:"client_password_file,omitempty"` // secret:NAME or a path; declares an account for applications
 	ClientUser         string                 `protobuf:"bytes,851,opt,name=client_user,json=clientUser,proto3" json:"client_user,omitempty"`
 	ClientDatabase     string                 `protobuf:"bytes,852,opt,name=client_database,json=clientDatabase,proto3" json:"client_database,omitempty"`
@@ -2150,6 +2151,13 @@ func (x *MySQLSpec) GetAdoptReplicas() []*AdoptSpec {
 	return nil
 }
 
+func (x *MySQLSpec) GetTls() string {
+	if x != nil {
+		return x.Tls
+	}
+	return ""
+}
+
 func (x *MySQLSpec) GetClientPasswordFile() string {
 	if x != nil {
 		return x.ClientPasswordFile
@@ -2183,13 +2191,14 @@ type RedisSpec struct {
 	StopGrace          *durationpb.Duration   `protobuf:"bytes,8,opt,name=stop_grace,json=stopGrace,proto3" json:"stop_grace,omitempty"`
 	RequireSync        bool                   `protobuf:"varint,9,opt,name=require_sync,json=requireSync,proto3" json:"require_sync,omitempty"` // not supported; setting it is an error
 	// ACL users for applications, created on every server of the group.
-	Users         []*RedisUser      `protobuf:"bytes,10,rep,name=users,proto3" json:"users,omitempty"`
-	Modules       []string          `protobuf:"bytes,11,rep,name=modules,proto3" json:"modules,omitempty"` // each is a path and its arguments
-	Tls           *RedisTLS         `protobuf:"bytes,12,opt,name=tls,proto3" json:"tls,omitempty"`
-	Adopt         *RedisAdoptSpec   `protobuf:"bytes,13,opt,name=adopt,proto3" json:"adopt,omitempty"`
-	AdoptReplicas []*RedisAdoptSpec `protobuf:"bytes,14,rep,name=adopt_replicas,json=adoptReplicas,proto3" json:"adopt_replicas,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Users          []*RedisUser      `protobuf:"bytes,10,rep,name=users,proto3" json:"users,omitempty"`
+	Modules        []string          `protobuf:"bytes,11,rep,name=modules,proto3" json:"modules,omitempty"` // each is a path and its arguments
+	Tls            *RedisTLS         `protobuf:"bytes,12,opt,name=tls,proto3" json:"tls,omitempty"`
+	Adopt          *RedisAdoptSpec   `protobuf:"bytes,13,opt,name=adopt,proto3" json:"adopt,omitempty"`
+	AdoptReplicas  []*RedisAdoptSpec `protobuf:"bytes,14,rep,name=adopt_replicas,json=adoptReplicas,proto3" json:"adopt_replicas,omitempty"`
+	ReplicationTls string            `protobuf:"bytes,15,opt,name=replication_tls,json=replicationTls,proto3" json:"replication_tls,omitempty"` // issued (certificates from the cluster's CA) or disable
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *RedisSpec) Reset() {
@@ -2318,6 +2327,13 @@ func (x *RedisSpec) GetAdoptReplicas() []*RedisAdoptSpec {
 		return x.AdoptReplicas
 	}
 	return nil
+}
+
+func (x *RedisSpec) GetReplicationTls() string {
+	if x != nil {
+		return x.ReplicationTls
+	}
+	return ""
 }
 
 // RedisTLS names the PEM files with which a Redis group encrypts its connections.
@@ -4750,6 +4766,7 @@ type Group struct {
 	DataWarning   string               `protobuf:"bytes,811,opt,name=data_warning,json=dataWarning,proto3" json:"data_warning,omitempty"` // set if a replacement would lack the files of an instance
 	ScaledTo      int32                `protobuf:"varint,830,opt,name=scaled_to,json=scaledTo,proto3" json:"scaled_to,omitempty"`         // the instances that the load needs; 0 if those of the spec suffice
 	Load          *GroupLoad           `protobuf:"bytes,831,opt,name=load,proto3" json:"load,omitempty"`                                  // only the leader sets this, once it has seen requests
+	Unencrypted   []string             `protobuf:"bytes,850,rep,name=unencrypted,proto3" json:"unencrypted,omitempty"`                    // the group's traffic that crosses the network without TLS
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5074,6 +5091,13 @@ func (x *Group) GetScaledTo() int32 {
 func (x *Group) GetLoad() *GroupLoad {
 	if x != nil {
 		return x.Load
+	}
+	return nil
+}
+
+func (x *Group) GetUnencrypted() []string {
+	if x != nil {
+		return x.Unencrypted
 	}
 	return nil
 }
@@ -10904,8 +10928,10 @@ type Server struct {
 	LastIndex uint64                 `protobuf:"varint,7,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
 	Version   string                 `protobuf:"bytes,8,opt,name=version,proto3" json:"version,omitempty"`
 	// Its clock minus the leader's, as the leader measured it; absent: not measured.
-	ClockOffset   *durationpb.Duration `protobuf:"bytes,9,opt,name=clock_offset,json=clockOffset,proto3" json:"clock_offset,omitempty"`
-	WriteError    string               `protobuf:"bytes,10,opt,name=write_error,json=writeError,proto3" json:"write_error,omitempty"` // why the server cannot write its Raft log; empty if it can
+	ClockOffset *durationpb.Duration `protobuf:"bytes,9,opt,name=clock_offset,json=clockOffset,proto3" json:"clock_offset,omitempty"`
+	WriteError  string               `protobuf:"bytes,10,opt,name=write_error,json=writeError,proto3" json:"write_error,omitempty"` // why the server cannot write its Raft log; empty if it can
+	// Key ID of the installation that is this member. Empty until the server has stored the Raft log.
+	Installation  string `protobuf:"bytes,850,opt,name=installation,proto3" json:"installation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -11006,6 +11032,13 @@ func (x *Server) GetClockOffset() *durationpb.Duration {
 func (x *Server) GetWriteError() string {
 	if x != nil {
 		return x.WriteError
+	}
+	return ""
+}
+
+func (x *Server) GetInstallation() string {
+	if x != nil {
+		return x.Installation
 	}
 	return ""
 }
@@ -13194,7 +13227,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\tAdoptSpec\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x19\n" +
 	"\bdata_dir\x18\x02 \x01(\tR\adataDir\x12\x12\n" +
-	"\x04port\x18\x03 \x01(\x05R\x04port\"\x8f\x06\n" +
+	"\x04port\x18\x03 \x01(\x05R\x04port\"\xa1\x06\n" +
 	"\tMySQLSpec\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\tR\x06server\x12\x17\n" +
 	"\aos_user\x18\x02 \x01(\tR\x06osUser\x12\x12\n" +
@@ -13214,14 +13247,15 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\vsync_policy\x18\r \x01(\tR\n" +
 	"syncPolicy\x12-\n" +
 	"\x05adopt\x18\x0e \x01(\v2\x17.forestall.v1.AdoptSpecR\x05adopt\x12>\n" +
-	"\x0eadopt_replicas\x18\x0f \x03(\v2\x17.forestall.v1.AdoptSpecR\radoptReplicas\x121\n" +
+	"\x0eadopt_replicas\x18\x0f \x03(\v2\x17.forestall.v1.AdoptSpecR\radoptReplicas\x12\x10\n" +
+	"\x03tls\x18\x10 \x01(\tR\x03tls\x121\n" +
 	"\x14client_password_file\x18\xd2\x06 \x01(\tR\x12clientPasswordFile\x12 \n" +
 	"\vclient_user\x18\xd3\x06 \x01(\tR\n" +
 	"clientUser\x12(\n" +
 	"\x0fclient_database\x18\xd4\x06 \x01(\tR\x0eclientDatabase\x1a;\n" +
 	"\rSettingsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x89\x05\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb2\x05\n" +
 	"\tRedisSpec\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\tR\x06server\x12\x17\n" +
 	"\aos_user\x18\x02 \x01(\tR\x06osUser\x12\x12\n" +
@@ -13238,7 +13272,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\amodules\x18\v \x03(\tR\amodules\x12(\n" +
 	"\x03tls\x18\f \x01(\v2\x16.forestall.v1.RedisTLSR\x03tls\x122\n" +
 	"\x05adopt\x18\r \x01(\v2\x1c.forestall.v1.RedisAdoptSpecR\x05adopt\x12C\n" +
-	"\x0eadopt_replicas\x18\x0e \x03(\v2\x1c.forestall.v1.RedisAdoptSpecR\radoptReplicas\x1a;\n" +
+	"\x0eadopt_replicas\x18\x0e \x03(\v2\x1c.forestall.v1.RedisAdoptSpecR\radoptReplicas\x12'\n" +
+	"\x0freplication_tls\x18\x0f \x01(\tR\x0ereplicationTls\x1a;\n" +
 	"\rSettingsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"[\n" +
@@ -13464,7 +13499,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x06Window\x12\x12\n" +
 	"\x04days\x18\x01 \x03(\tR\x04days\x12\x14\n" +
 	"\x05start\x18\x02 \x01(\tR\x05start\x12\x10\n" +
-	"\x03end\x18\x03 \x01(\tR\x03end\"\x8b\x0e\n" +
+	"\x03end\x18\x03 \x01(\tR\x03end\"\xae\x0e\n" +
 	"\x05Group\x12+\n" +
 	"\x04spec\x18\x01 \x01(\v2\x17.forestall.v1.GroupSpecR\x04spec\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x1c\n" +
@@ -13514,7 +13549,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"kept_files\x18\xaa\x06 \x03(\v2\x17.forestall.v1.KeptFilesR\tkeptFiles\x12\"\n" +
 	"\fdata_warning\x18\xab\x06 \x01(\tR\vdataWarning\x12\x1c\n" +
 	"\tscaled_to\x18\xbe\x06 \x01(\x05R\bscaledTo\x12,\n" +
-	"\x04load\x18\xbf\x06 \x01(\v2\x17.forestall.v1.GroupLoadR\x04load\"\xd8\x01\n" +
+	"\x04load\x18\xbf\x06 \x01(\v2\x17.forestall.v1.GroupLoadR\x04load\x12!\n" +
+	"\vunencrypted\x18\xd2\x06 \x03(\tR\vunencrypted\"\xd8\x01\n" +
 	"\tGroupLoad\x12\x12\n" +
 	"\x04rate\x18\x01 \x01(\x01R\x04rate\x12\x12\n" +
 	"\x04peak\x18\x02 \x01(\x01R\x04peak\x12+\n" +
@@ -14087,7 +14123,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\amessage\x18\n" +
 	" \x01(\tR\amessage\x12\x1a\n" +
 	"\bseverity\x18\v \x01(\tR\bseverity\x12/\n" +
-	"\x06object\x18\f \x01(\v2\x17.google.protobuf.StructR\x06object\"\xc8\x02\n" +
+	"\x06object\x18\f \x01(\v2\x17.google.protobuf.StructR\x06object\"\xed\x02\n" +
 	"\x06Server\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x16\n" +
@@ -14101,7 +14137,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\fclock_offset\x18\t \x01(\v2\x19.google.protobuf.DurationR\vclockOffset\x12\x1f\n" +
 	"\vwrite_error\x18\n" +
 	" \x01(\tR\n" +
-	"writeErrorB\b\n" +
+	"writeError\x12#\n" +
+	"\finstallation\x18\xd2\x06 \x01(\tR\finstallationB\b\n" +
 	"\x06_aliveB\n" +
 	"\n" +
 	"\b_healthy\"\x8a\x03\n" +

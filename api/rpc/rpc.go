@@ -110,6 +110,8 @@ type Server struct {
 	ClockOffset forestall.Duration `json:"clock_offset,omitempty"`
 	// WriteError is why the server cannot write its Raft log, or empty.
 	WriteError string `json:"write_error,omitempty"`
+	// Installation identifies the installation that is this member, once it has stored the Raft log.
+	Installation string `json:"installation,omitempty"`
 }
 
 // Status is the cluster's status as seen by the responding server.
