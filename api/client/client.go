@@ -8,27 +8,28 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"net"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/credentials"
-	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/resolver"
 	"google.golang.org/grpc/resolver/manual"
 
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
 	retry "github.com/forestall/forestall/internal/backoff"
+	"github.com/forestall/forestall/internal/net/link"
 	"github.com/forestall/forestall/internal/net/tlsx"
 )
 
 // Config contains the parameters for [Dial].
 type Config struct {
 	// Addresses lists the servers as host:port. Calls rotate among them and skip
-	// unreachable ones. A single address pins the client to that server.
+	// unreachable ones. A read that gets no response is also sent to the next. A single address pins the client to that server.
 	Addresses []string
 	// TLS is the mutual TLS configuration. [Context.Config] builds it from PEM files.
 	TLS *tls.Config
@@ -97,22 +98,23 @@ func Dial(cfg Config) (*Client, error) {
 	}
 	servers.InitialState(resolver.State{Addresses: addresses})
 	cas := new(atomic.Pointer[[]string])
-	options := append([]grpc.DialOption{
+	options := []grpc.DialOption{
 		grpc.WithResolvers(servers),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(convert.MaxResponse)),
 		grpc.WithTransportCredentials(credentials.NewTLS(tlsx.ForGRPC(cfg.TLS))),
 		grpc.WithDefaultServiceConfig(`{"loadBalancingConfig": [{"round_robin": {}}]}`),
 		grpc.WithDisableRetry(), // the retry interceptor decides which calls are safe to retry
-		grpc.WithConnectParams(grpc.ConnectParams{
-			MinConnectTimeout: 3 * time.Second,
-			Backoff:           backoff.Config{BaseDelay: 100 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: 2 * time.Second},
-		}),
-		// Idle connections are checked too. Otherwise a call could go to a server that was lost long ago.
-		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 15 * time.Second, Timeout: 5 * time.Second, PermitWithoutStream: true}),
-		grpc.WithChainUnaryInterceptor(retrying(cfg), noteCAs(cas)),
+		link.Redial(3 * time.Second),
+		link.Pings(true), // otherwise a call could go to a server that was lost long ago
+		grpc.WithChainUnaryInterceptor(retrying(cfg), hedging(len(cfg.Addresses)), noteCAs(cas)),
 		grpc.WithChainStreamInterceptor(convertStreamErrors),
-	}, cfg.Options...)
-	conn, err := grpc.NewClient("forestall:///servers", options...)
+	}
+	if !slices.ContainsFunc(cfg.Addresses, link.Proxied) {
+		options = append(options, grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
+			return link.DialContext(ctx, "tcp", address)
+		}))
+	}
+	conn, err := grpc.NewClient("forestall:///servers", append(options, cfg.Options...)...)
 	if err != nil {
 		return nil, fmt.Errorf("prepare connections to %s: %w", strings.Join(cfg.Addresses, ", "), err)
 	}

@@ -1,7 +1,6 @@
 // Package lan implements an Ethernet switch in user space, with TAP devices as ports.
 // It can delay, drop, duplicate, reorder, corrupt or throttle frames for each pair of
-// ports and each direction, driven by a seed. It needs only the tun kernel module and
-// reads only the frames' addresses.
+// ports and each direction, driven by a seed. It needs only the tun kernel module.
 package lan
 
 import (

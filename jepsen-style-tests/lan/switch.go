@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -46,6 +47,8 @@ type Switch struct {
 	late  chan late
 	done  chan struct{}
 	ends  sync.WaitGroup
+
+	filter atomic.Pointer[func(Segment) bool]
 
 	mu    sync.RWMutex // guards ports
 	ports [Ports]io.ReadWriteCloser
@@ -102,7 +105,7 @@ func (s *Switch) read(from int, device io.Reader) {
 		if err != nil {
 			return // the device was unplugged or its host has stopped
 		}
-		if n <= header {
+		if n <= header || !s.passes(buffer[:n]) {
 			continue
 		}
 		frame := append([]byte(nil), buffer[:n]...)

@@ -228,11 +228,11 @@ func (p gatedPipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.
 	return p.AppendPipeline.AppendEntries(req, resp)
 }
 
-// retryIfClosed repeats call while it fails on a pooled connection that the peer has closed,
-// for example in an earlier restart. Otherwise an election would wait for another timeout.
+// retryIfClosed repeats call while it fails on a pooled connection that has ended, for example
+// in an earlier restart of the peer or of a firewall. Otherwise an election would wait for another timeout.
 func retryIfClosed(call func() error) (err error) {
 	for range transportPool + 1 {
-		if err = call(); !slices.ContainsFunc([]error{io.EOF, net.ErrClosed, syscall.EPIPE, syscall.ECONNRESET}, func(closed error) bool { return errors.Is(err, closed) }) {
+		if err = call(); !slices.ContainsFunc([]error{io.EOF, net.ErrClosed, syscall.EPIPE, syscall.ECONNRESET, syscall.ETIMEDOUT}, func(closed error) bool { return errors.Is(err, closed) }) {
 			break
 		}
 	}

@@ -1,4 +1,4 @@
-package conns
+package link
 
 import (
 	"context"
@@ -6,7 +6,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -16,11 +15,7 @@ import (
 // own duration. A lease cannot wait that long. A connection that loses packets is therefore
 // replaced, with attempts at a fixed interval. A server that is merely slow still acknowledges
 // packets, and keeps its connections.
-const (
-	redialEvery = 250 * time.Millisecond
-	// stalledAfter is the number of consecutive retransmissions that mark a connection as stalled.
-	stalledAfter = 2
-)
+const redialEvery = 250 * time.Millisecond
 
 // socket is the current TCP connection of a gRPC connection.
 type socket struct {
@@ -75,15 +70,4 @@ func (s *socket) intercept(ctx context.Context, method string, req, reply any, c
 		_ = tcp.Close()
 	}
 	return err
-}
-
-func stalled(tcp *net.TCPConn) (is bool) {
-	raw, err := tcp.SyscallConn()
-	if err == nil {
-		err = raw.Control(func(fd uintptr) {
-			info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
-			is = err == nil && info.Retransmits >= stalledAfter
-		})
-	}
-	return err == nil && is
 }

@@ -9,7 +9,6 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
-	"net"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -23,6 +22,7 @@ import (
 	"github.com/forestall/forestall/api/rpc"
 	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/internal/net/gossip"
+	"github.com/forestall/forestall/internal/net/link"
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/federation/relay"
@@ -87,7 +87,7 @@ func New(local *replica.Replica, cfg Config) *Participant {
 	}
 	p.network = &wan.Network{Certificate: cfg.Identity.Certificate, Bundle: p.bundle, Dial: cfg.Dial}
 	if cfg.Dial == nil {
-		p.network.Dial = new(net.Dialer).DialContext
+		p.network.Dial = link.DialContext
 	}
 	return p
 }
@@ -212,16 +212,16 @@ func (p *Participant) runGeneration(ctx context.Context, record fsm.Federation, 
 	p.log.Store(log)
 	defer p.log.Store(nil)
 
-	link := grpc.NewServer(grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 10 * time.Second}))
-	forestallpb.RegisterFederationLinkServer(link, linkService{log: log})
+	linkAPI := grpc.NewServer(grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 10 * time.Second}))
+	forestallpb.RegisterFederationLinkServer(linkAPI, linkService{log: log})
 	logAPI := log.newAPIServer()
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer cancel()
-	defer link.Stop()
+	defer linkAPI.Stop()
 	defer logAPI.Stop()
-	for protocol, server := range map[string]*grpc.Server{wan.API: api, wan.Log: logAPI, wan.Link: link} {
+	for protocol, server := range map[string]*grpc.Server{wan.API: api, wan.Log: logAPI, wan.Link: linkAPI} {
 		l := p.network.Listen(protocol)
 		defer l.Close()
 		running.Go(func() { _ = server.Serve(l) }) // returns when l is closed

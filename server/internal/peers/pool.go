@@ -8,14 +8,13 @@ import (
 	"net"
 	"slices"
 	"sync"
-	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/credentials"
 
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/net/link"
 )
 
 // DialFunc opens a network connection.
@@ -45,7 +44,7 @@ func (p *Pool) Fresh(credentials credentials.TransportCredentials) *Pool {
 // Dial opens a plain connection.
 func (p *Pool) Dial(ctx context.Context, network, address string) (net.Conn, error) {
 	if p.dial == nil {
-		return new(net.Dialer).DialContext(ctx, network, address)
+		return link.DialContext(ctx, network, address)
 	}
 	return p.dial(ctx, network, address)
 }
@@ -106,18 +105,8 @@ func (p *Pool) open(addr string) (*grpc.ClientConn, error) {
 	if p.closed { // the call began before the shutdown
 		return nil, fmt.Errorf("this server is shutting down: %w", forestall.ErrUnavailable)
 	}
-	redial := backoff.DefaultConfig
-	redial.MaxDelay = 2 * time.Second // a server that was down for a long time may become the next leader
-	opts := []grpc.DialOption{
-		grpc.WithTransportCredentials(p.credentials),
-		grpc.WithNoProxy(), // HTTPS_PROXY is for receivers and single sign-on; Raft needs a direct path anyway
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(convert.MaxResponse)),
-		grpc.WithConnectParams(grpc.ConnectParams{Backoff: redial, MinConnectTimeout: 10 * time.Second}),
-	}
-	if p.dial != nil {
-		opts = append(opts, grpc.WithContextDialer(func(ctx context.Context, a string) (net.Conn, error) { return p.dial(ctx, "tcp", a) }))
-	}
-	return grpc.NewClient("passthrough:///"+addr, opts...)
+	// HTTPS_PROXY is for receivers and single sign-on. Raft needs a direct path anyway.
+	return link.Open(addr, p.credentials, link.Direct(p.Dial), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(convert.MaxResponse)))
 }
 
 // Close closes all connections, and makes later calls of Conn fail.

@@ -1,12 +1,11 @@
 package cli
 
 import (
-	"net/http"
 	"net/netip"
-	"net/url"
 	"slices"
 
 	"github.com/forestall/forestall/internal/install/setup"
+	"github.com/forestall/forestall/internal/net/link"
 )
 
 // includesThisHost reports whether one of the servers runs on this host. It then reaches all of them without a proxy.
@@ -19,8 +18,5 @@ func includesThisHost(servers []string) bool {
 
 // usesProxy reports whether HTTPS_PROXY applies to a connection to the servers.
 func usesProxy(servers []string) bool {
-	return !includesThisHost(servers) && slices.ContainsFunc(servers, func(address string) bool {
-		proxy, _ := http.ProxyFromEnvironment(&http.Request{URL: &url.URL{Scheme: "https", Host: address}}) // gRPC reports an invalid value
-		return proxy != nil
-	})
+	return !includesThisHost(servers) && slices.ContainsFunc(servers, link.Proxied)
 }

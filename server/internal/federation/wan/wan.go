@@ -15,13 +15,13 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/backoff"
+	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
-	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/peer"
 
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/net/link"
 	"github.com/forestall/forestall/internal/net/tlsx"
 )
 
@@ -94,6 +94,10 @@ func (n *Network) dial(ctx context.Context, to target) (*tls.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+	return n.handshake(ctx, raw, to)
+}
+
+func (n *Network) handshake(ctx context.Context, raw net.Conn, to target) (*tls.Conn, error) {
 	config := n.config(to.datacenter, to.protocol)
 	config.ServerName = to.name
 	c := tls.Client(raw, config)
@@ -102,6 +106,24 @@ func (n *Network) dial(ctx context.Context, to target) (*tls.Conn, error) {
 	}
 	return c, nil
 }
+
+// alpnCredentials does the TLS handshake of a gRPC connection. The credentials of gRPC would require
+// the protocol h2.
+type alpnCredentials struct {
+	credentials.TransportCredentials
+	network *Network
+	to      target
+}
+
+func (a alpnCredentials) ClientHandshake(ctx context.Context, authority string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	c, err := a.network.handshake(ctx, raw, a.to)
+	if err != nil {
+		return nil, nil, err
+	}
+	return a.TransportCredentials.ClientHandshake(ctx, authority, c)
+}
+
+func (a alpnCredentials) Clone() credentials.TransportCredentials { return a }
 
 // Client returns a shared gRPC connection to a server of a datacenter.
 func (n *Network) Client(protocol, datacenter, address string) (*grpc.ClientConn, error) {
@@ -114,14 +136,8 @@ func (n *Network) Client(protocol, datacenter, address string) (*grpc.ClientConn
 	if c := n.clients[to]; c != nil {
 		return c, nil
 	}
-	c, err := grpc.NewClient("passthrough:///"+address,
-		grpc.WithTransportCredentials(insecure.NewCredentials()), // the dialer has done the TLS handshake
-		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return n.dial(ctx, to) }),
-		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 15 * time.Second, Timeout: dialTimeout}),
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(convert.MaxResponse)),
-		grpc.WithConnectParams(grpc.ConnectParams{
-			Backoff: backoff.Config{BaseDelay: 100 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: time.Second}, MinConnectTimeout: dialTimeout,
-		}))
+	c, err := link.Open(address, alpnCredentials{insecure.NewCredentials(), n, to}, link.Direct(n.Dial),
+		link.Redial(dialTimeout), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(convert.MaxResponse)))
 	if err != nil {
 		return nil, err
 	}
