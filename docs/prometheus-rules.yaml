@@ -148,6 +148,10 @@ groups:
         expr: max by (group) (forestall_alert{name="RouteNotServed"}) > 0
         labels: {severity: critical}
         annotations: {summary: "A node cannot serve the route of {{ $labels.group }}: forestall group describe {{ $labels.group }}"}
+      - alert: ForestallServerAbsent
+        expr: max(forestall_alert{name="ServerAbsent"}) > 0
+        labels: {severity: warning}
+        annotations: {summary: "A server is not voting: forestall server list"}
       - alert: ForestallServerCannotWrite
         expr: forestall_raft_log_write_failing > 0
         labels: {severity: critical}

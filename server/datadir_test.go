@@ -2,10 +2,13 @@ package server
 
 import (
 	"errors"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/forestall/forestall/internal/host/origin"
 )
 
 func TestDataDirectoryBelongsToOneServerAndProcess(t *testing.T) {
@@ -45,5 +48,23 @@ func TestLockErrorDoesNotBlameAnotherServer(t *testing.T) {
 	}
 	if _, err := ownDataDir(dir, "s1", "prod"); err == nil || strings.Contains(err.Error(), "another server") {
 		t.Errorf("%v", err)
+	}
+}
+
+func TestClonedDataDirectoryIsRejectedUntilTheMoveIsConfirmed(t *testing.T) {
+	dir, log := t.TempDir(), slog.New(slog.DiscardHandler)
+	clone := origin.Host{System: "other", Address: "10.0.0.9"}
+	for _, host := range []origin.Host{{System: "first", Address: "10.0.0.1"}, {System: "first", Address: "10.0.0.2"}} {
+		if err := checkOrigin(dir, host, log); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for range 2 {
+		if err := checkOrigin(dir, clone, log); err == nil || !strings.Contains(err.Error(), "10.0.0.2") {
+			t.Fatalf("the clone starts: %v", err)
+		}
+	}
+	if err := errors.Join(os.Remove(filepath.Join(dir, origin.File)), checkOrigin(dir, clone, log)); err != nil {
+		t.Fatal(err)
 	}
 }

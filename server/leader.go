@@ -21,6 +21,9 @@ import (
 // lead runs the leader's work for one period of leadership of the local Raft log. ctx ends
 // when the leadership does.
 func (s *Server) lead(ctx context.Context, term uint64) error {
+	if err := s.members.MayLead(); err != nil {
+		return err
+	}
 	return s.replica.Lead(ctx, term, replica.Duties{
 		Cluster: s.keys.Cluster(), LeaseTTL: s.cfg.LeaseTTL.D(), FeatureVersion: s.parts.newest(), FenceDevices: s.cfg.fenceDevices(),
 		Receivers: s.cfg.receivers(), Client: s.parts.Webhooks, Provider: s.parts.Provider,
@@ -31,7 +34,7 @@ func (s *Server) lead(ctx context.Context, term uint64) error {
 			}
 		},
 		Health: func(h *alerting.ServerHealth) {
-			h.Clocks, h.Alerts = s.members.CertainClockOffsets(), slices.Concat(s.federation.Alerts(), s.approvals.Alerts(), notify.Alerts(s.node.State(), time.Now()), h.Alerts)
+			h.Clocks, h.Alerts = s.members.CertainClockOffsets(), slices.Concat(s.members.Alerts(), s.federation.Alerts(), s.approvals.Alerts(), notify.Alerts(s.node.State(), time.Now()), h.Alerts)
 		},
 		Run: s.manageDatacenter,
 	})

@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/host/origin"
 	"github.com/forestall/forestall/internal/net/gossip"
 	"github.com/forestall/forestall/internal/net/tlsx"
 	"github.com/forestall/forestall/internal/version"
@@ -55,6 +56,9 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 		return nil, err
 	}
 	undo = append(undo, func() { _ = s.lock.Close() })
+	if err := checkOrigin(cfg.DataDir, origin.Current(peers.Host(cfg.advertise())), log); err != nil {
+		return nil, err
+	}
 	s.keys.CertifyAddresses(cfg.hosts)
 	s.peers = peers.NewPool(s.keys.Identity.Credentials(), parts.Dial)
 	s.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
@@ -62,7 +66,7 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 		return nil, err
 	}
 	pc := port.Config{
-		Listen: cfg.Listen, Advertise: cfg.advertise(), Identity: s.keys.Identity, AdmitRaft: s.members.AdmitRaft,
+		Listen: cfg.Listen, Advertise: cfg.advertise(), Identity: s.keys.Identity, AdmitRaft: s.members.AdmitRaft, CheckDialed: s.members.RejectRemoved,
 		Extension: s.federation.Network(), Log: log, Metrics: s.registry, Dial: parts.Dial,
 	}
 	if parts.Port != nil {

@@ -45,7 +45,7 @@ func Recover(ctx context.Context, cfg Config, lost []forestall.ServerID, log *sl
 			continue
 		}
 		others = append(others, m.ID)
-		if err := membership.Verify(ctx, peers.NewPool(nil, nil), keys.Identity, m); err == nil {
+		if _, err := membership.Verify(ctx, peers.NewPool(nil, nil), keys.Identity, m); err == nil {
 			return fmt.Errorf("server %s responds at %s, so it is not lost: %w: start this server normally, or stop and wipe that one first", m.ID, m.Address, forestall.ErrRefused)
 		}
 	}

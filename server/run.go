@@ -57,6 +57,7 @@ func (s *Server) run(ctx context.Context) error {
 	g.Go(func() error { return s.gossip.Run(ctx) })
 	g.Go(func() error { s.federation.Run(ctx, grpcServer); return nil })
 	g.Go(func() error { return s.members.Bootstrap(ctx) })
+	g.Go(func() error { return s.members.ConfirmNew(ctx) })
 	g.Go(func() error { return s.members.WatchRemoval(ctx) })
 	g.Go(func() error { s.members.LocateServers(ctx); return nil })
 	g.Go(func() error { s.keys.RenewOwn(ctx, s.members.Serves, s.members.CheckClock); return nil })

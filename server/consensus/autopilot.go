@@ -25,10 +25,10 @@ const (
 	maxTrailing        = 250 // entries by which a healthy server may lag
 )
 
-// memberManager maintains the member list on the leader, with raft-autopilot. A new server
-// becomes a voter once it has been healthy for StableAfter, and then replaces a voter that neither
-// gossip nor Raft reaches. Without a replacement, such a voter is removed after DeadAfter: one
-// at a time, never below MinVoters, and never a majority.
+// memberManager decides on the leader which members vote, with raft-autopilot. A member becomes
+// a voter once it has been healthy for StableAfter. A voter that neither gossip nor Raft reaches
+// loses its vote when another member gains one, or after DeadAfter while more than MinVoters
+// remain. No member is ever removed, so one that returns votes again.
 type memberManager struct {
 	autopilot.StablePromoter
 
@@ -70,7 +70,6 @@ func (u *memberManager) stop() {
 // AutopilotConfig returns the configuration. Autopilot calls it on every pass.
 func (u *memberManager) AutopilotConfig() *autopilot.Config {
 	return &autopilot.Config{
-		CleanupDeadServers:      u.n.cfg.Liveness != nil,
 		LastContactThreshold:    2 * u.n.timing.heartbeat,
 		MaxTrailingLogs:         maxTrailing,
 		MinQuorum:               uint(or(u.n.cfg.MinVoters, defaultMinVoters)),
@@ -79,7 +78,7 @@ func (u *memberManager) AutopilotConfig() *autopilot.Config {
 }
 
 // KnownServers returns the Raft member list rather than the gossip members. Gossip is
-// empty just after a start, and autopilot would remove unknown servers as stale.
+// empty just after a start, and autopilot would treat unknown servers as failed.
 func (u *memberManager) KnownServers() map[raft.ServerID]*autopilot.Server {
 	out := map[raft.ServerID]*autopilot.Server{}
 	now := time.Now()
@@ -140,44 +139,46 @@ func (u *memberManager) FetchServerStats(_ context.Context, servers map[raft.Ser
 // NotifyState does nothing. Servers and the metrics already expose this state.
 func (*memberManager) NotifyState(*autopilot.State) {}
 
-// CalculatePromotionsAndDemotions removes a missing voter for each server that is about to be promoted.
-// Promoting first would raise the quorum, so that the next failure loses it.
+// CalculatePromotionsAndDemotions first demotes a missing voter for each server that is about to be
+// promoted. Autopilot could promote first, which raises the quorum, so that the next failure loses it.
 func (u *memberManager) CalculatePromotionsAndDemotions(c *autopilot.Config, s *autopilot.State) autopilot.RaftChanges {
 	changes := u.StablePromoter.CalculatePromotionsAndDemotions(c, s)
 	for range changes.Promotions {
-		if id, found := u.longestMissing(); found && len(s.Voters) >= int(c.MinQuorum) {
-			u.remove(id)
+		if id, _, found := u.longestMissing(); found && len(s.Voters) >= int(c.MinQuorum) {
+			u.demote(id)
 		}
+	}
+	id, since, found := u.longestMissing()
+	if others := len(u.n.voters()); found && time.Since(since) >= or(u.n.cfg.DeadAfter, defaultDeadAfter) && others >= int(c.MinQuorum) {
+		u.demote(id)
 	}
 	return changes
 }
 
 // longestMissing returns the voter that has been unreachable the longest.
-func (u *memberManager) longestMissing() (id raft.ServerID, found bool) {
+func (u *memberManager) longestMissing() (id raft.ServerID, since time.Time, found bool) {
 	voters := u.n.voters()
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	for _, v := range voters {
-		if since, missing := u.missing[v.ID]; missing && (!found || since.Before(u.missing[id])) {
-			id, found = v.ID, true
+		if at, missing := u.missing[v.ID]; missing && (!found || at.Before(since)) {
+			id, since, found = v.ID, at, true
 		}
 	}
-	return id, found
+	return id, since, found
 }
 
-// RemoveFailedServer removes a dead server that autopilot considers safe to remove.
-func (u *memberManager) RemoveFailedServer(s *autopilot.Server) { u.n.wg.Go(func() { u.remove(s.ID) }) }
+// RemoveFailedServer is never called, because CleanupDeadServers is off.
+func (*memberManager) RemoveFailedServer(*autopilot.Server) {}
 
-func (u *memberManager) remove(id raft.ServerID) {
+func (u *memberManager) demote(id raft.ServerID) {
 	t := u.n.tenure.Load()
 	if t == nil {
 		return
 	}
 	ctx, cancel := context.WithTimeout(t.ctx, readTimeout)
 	defer cancel()
-	if err := u.n.RemoveServer(ctx, forestall.ServerID(id)); err != nil {
-		u.n.cfg.Log.Warn("failed to remove dead server", "peer", id, "err", err)
-		return
+	if err := u.n.SetVoter(ctx, Server{ID: forestall.ServerID(id)}, false); err != nil {
+		u.n.cfg.Log.Warn("failed to demote an unreachable server", "peer", id, "err", err)
 	}
-	u.n.cfg.Log.Warn("dead server removed", "peer", id, "reason", "unreachable and replaced")
 }

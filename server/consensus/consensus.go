@@ -84,14 +84,14 @@ type Config struct {
 	// Liveness lets the leader detect dead servers when it maintains the member list. If
 	// it is nil, no server is considered dead.
 	Liveness  Liveness
-	MinVoters int // dead servers are not removed below this number of voters; default 3
+	MinVoters int // dead servers are not demoted below this number of voters; default 3
 	// StableAfter is how long a new server must be healthy before it becomes a voter. The
 	// default is 10 s.
 	StableAfter time.Duration
-	// DeadAfter is how long a server must be unreachable before it is removed, subject to
+	// DeadAfter is how long a server must be unreachable before it loses its vote, subject to
 	// MinVoters. The default is 10 min.
 	DeadAfter time.Duration
-	// ManualVoters turns the automatic promotion and removal of servers off. See SetVoter.
+	// ManualVoters turns the automatic promotion and demotion of servers off. See SetVoter.
 	ManualVoters bool
 }
 

@@ -428,7 +428,7 @@ func (a *alive) Alive(id forestall.ServerID) bool {
 	return !a.gone[id]
 }
 
-func TestDeadServerIsRemovedOnlyAfterReplacement(t *testing.T) {
+func TestDeadServerIsDemotedOnlyAfterReplacement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		gossip := &alive{gone: map[forestall.ServerID]bool{}}
 		c := newCluster(t, 3, func(cfg *Config) { cfg.Liveness, cfg.DeadAfter = gossip, time.Minute })
@@ -439,7 +439,7 @@ func TestDeadServerIsRemovedOnlyAfterReplacement(t *testing.T) {
 				dead = s
 			}
 		}
-		// A server that gossip has lost but that still responds is not removed.
+		// A server that gossip has lost but that still responds keeps its vote.
 		gossip.mu.Lock()
 		gossip.gone[dead.id] = true
 		gossip.mu.Unlock()
@@ -454,19 +454,19 @@ func TestDeadServerIsRemovedOnlyAfterReplacement(t *testing.T) {
 		if v, ok := leader.server("s4"); !ok || !v.Voter {
 			t.Errorf("the new server has no vote: %+v", v)
 		}
-		if _, ok := leader.server(dead.id); !ok {
-			t.Fatal("a responding server was removed because gossip does not see it")
+		if v, _ := leader.server(dead.id); !v.Voter {
+			t.Fatal("a responding server was demoted because gossip does not see it")
 		}
-		// Once the server also stops responding to Raft, it is removed, because three voters
+		// Once the server also stops responding to Raft, it is demoted, because three voters
 		// remain.
 		if err := dead.stop(); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(5 * time.Minute)
-		if _, ok := leader.server(dead.id); ok {
-			t.Error("a dead server with a replacement is still a member")
+		if v, ok := leader.server(dead.id); !ok || v.Voter {
+			t.Errorf("a dead server with a replacement: member %t, voter %t", ok, v.Voter)
 		}
-		// The second dead server has no replacement, so it stays in the member list.
+		// The second dead server has no replacement, so it keeps its vote.
 		var next *server
 		for _, s := range c.servers {
 			if s != leader && s != dead {
@@ -480,12 +480,12 @@ func TestDeadServerIsRemovedOnlyAfterReplacement(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(5 * time.Minute)
-		if _, ok := leader.server(next.id); !ok {
-			t.Error("a dead server without a replacement was removed")
+		if v, _ := leader.server(next.id); !v.Voter {
+			t.Error("a dead server without a replacement was demoted")
 		}
 		// An operator cannot remove a server that the quorum needs either.
 		for _, s := range leader.Servers() {
-			if s.ID != leader.id && s.ID != next.id {
+			if s.Voter && s.ID != leader.id && s.ID != next.id {
 				if err := leader.RemoveServer(t.Context(), s.ID); !errors.Is(err, forestall.ErrRefused) {
 					t.Errorf("removing %s: %v", s.ID, err)
 				}

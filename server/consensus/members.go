@@ -19,7 +19,7 @@ type Server struct {
 	Address string // Raft address as host:port
 	// Previous is the address in the member list, if the server has moved since it was recorded.
 	Previous string
-	Voter    bool // false until the server has been stable for Config.StableAfter
+	Voter    bool // false until the server has been stable for Config.StableAfter, and after a long absence
 	Leader   bool
 	// Contact is the time since the server last responded to the leader. It is 0 for the
 	// leader itself, and negative if there was no response or this node is not the leader.

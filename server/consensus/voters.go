@@ -10,8 +10,8 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 )
 
-// SetVoter gives a member a vote or takes it away. It must be called on the leader of a
-// cluster with Config.ManualVoters.
+// SetVoter gives a member a vote or takes it away. It must be called on the leader. Without
+// Config.ManualVoters, a healthy member soon gets its vote back.
 func (n *Node) SetVoter(ctx context.Context, s Server, voter bool) error {
 	return n.changeError(fmt.Sprintf("change the vote of server %s", s.ID), n.await(ctx, func() error {
 		if voter {

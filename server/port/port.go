@@ -25,6 +25,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 
+	"github.com/forestall/forestall/internal/net/link"
 	"github.com/forestall/forestall/internal/net/netlimit"
 	"github.com/forestall/forestall/internal/net/tlsx"
 )
@@ -61,6 +62,8 @@ type Config struct {
 	Dial     func(ctx context.Context, network, address string) (net.Conn, error)
 	// AdmitRaft, if set, can reject the Raft connection of a verified server.
 	AdmitRaft func(tls.ConnectionState) error
+	// CheckDialed is like AdmitRaft, for the connections that this server opens.
+	CheckDialed func(tls.ConnectionState) error
 }
 
 // Port is an open port. Nothing is accepted before Serve runs.
@@ -84,7 +87,7 @@ func Listen(cfg Config) (*Port, error) {
 		}
 	}
 	if cfg.Dial == nil {
-		cfg.Dial = (&net.Dialer{}).DialContext
+		cfg.Dial = link.DialContext
 	}
 	addr := l.Addr()
 	if cfg.Advertise != "" {
@@ -313,6 +316,12 @@ func (s *streamLayer) Dial(target raft.ServerAddress, timeout time.Duration) (ne
 	if id, _ := tlsx.IdentityOf(c.ConnectionState()); named && id.Name != want {
 		_ = raw.Close()
 		return nil, fmt.Errorf("dial server %s at %s: server %s has that address now", want, address, id.Name)
+	}
+	if s.cfg.CheckDialed != nil {
+		if err := s.cfg.CheckDialed(c.ConnectionState()); err != nil {
+			_ = raw.Close()
+			return nil, fmt.Errorf("dial server %s: %w", address, err)
+		}
 	}
 	conn := &raftConn{Conn: c, closed: make(chan struct{}), layer: s}
 	if !s.track(conn) {

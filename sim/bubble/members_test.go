@@ -144,7 +144,7 @@ func TestStateSurvivesRollingServerRestart(t *testing.T) {
 	})
 }
 
-func TestPromotingAReplacementRemovesTheDeadServer(t *testing.T) {
+func TestPromotingAReplacementDemotesTheDeadServer(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})

@@ -270,7 +270,7 @@ func TestForgedGossipSuspicionHasNoEffect(t *testing.T) {
 			return n
 		}
 		c.Until(time.Minute, "gossip to report a server as dead", func() bool { return alive() < 3 })
-		time.Sleep(20 * time.Minute) // a dead server would be removed after 10 minutes
+		time.Sleep(20 * time.Minute) // a dead server would be demoted after 10 minutes
 		if g := c.Group("shop"); len(c.State().OperationsOf("shop")) != 1 || !slices.Equal(weightedEndpoints(g.Route), []forestall.ResourceID{first}) {
 			t.Errorf("the group was moved%s", c.describe())
 		}

@@ -13,6 +13,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -124,7 +125,7 @@ func (o *operator) checkNoSecrets(files ...string) {
 
 // TestServerStateLossKeepsPrimaryRunning follows docs/guides/operations.md while clients write to
 // PostgreSQL. First all servers are lost, and a snapshot from three switchovers earlier is
-// restored. Then two of the three servers are lost permanently.
+// restored. Then two of the three servers are lost, and return after the recovery.
 func TestServerStateLossKeepsPrimaryRunning(t *testing.T) {
 	c, secret, passes := databaseCluster(t)
 	if err := os.Mkdir(filepath.Join(c.Dir, "backups"), 0o700); err != nil {
@@ -171,15 +172,12 @@ func TestServerStateLossKeepsPrimaryRunning(t *testing.T) {
 		}
 	}
 
-	lost := func(ids ...string) {
-		for _, id := range ids {
-			c.Server(id).Kill()
-			if err := os.RemoveAll(filepath.Join(c.Dir, id)); err != nil {
-				t.Fatal(err)
-			}
+	for _, id := range o.hosts {
+		c.Server(id).Kill()
+		if err := os.RemoveAll(filepath.Join(c.Dir, id)); err != nil {
+			t.Fatal(err)
 		}
 	}
-	lost("s1", "s2", "s3")
 	wait(t, 6*time.Second) // longer than a lease
 	o.follow("Restoring a snapshot")
 	wait(t, 6*time.Second)
@@ -188,12 +186,15 @@ func TestServerStateLossKeepsPrimaryRunning(t *testing.T) {
 	wait(t, time.Second)
 
 	rec.Mark("loss of two servers")
-	lost("s2", "s3")
+	c.Server("s2").Kill()
+	c.Server("s3").Kill()
 	wait(t, 6*time.Second)
 	o.hosts = []string{"s1"}
 	o.follow("Recovering from quorum loss")
 	o.follow("Accepting the running state")
 	unmoved("after recovery from quorum loss")
+	returnUnwiped(t, c, "s2", "s3")
+	unmoved("after the lost servers had returned")
 	to := rec.Now()
 	for _, w := range rec.SoFar().Writes {
 		if w.Ended > from && w.Ended < to && w.Outcome != history.OK {
@@ -222,6 +223,25 @@ func TestServerStateLossKeepsPrimaryRunning(t *testing.T) {
 	t.Logf("%d acknowledged, %d failed, %d unknown: %v; %d lost", report.Acknowledged, report.Failed, report.Unknown, report.Kinds, len(report.Lost))
 	for _, v := range report.Violations {
 		t.Errorf("%s, %d times: %s", v.Rule, v.Times, v.Detail)
+	}
+}
+
+// returnUnwiped starts lost servers with their data, until their leader has refused to work.
+func returnUnwiped(t *testing.T, c *localcluster.Cluster, ids ...string) {
+	t.Helper()
+	for _, id := range ids {
+		if err := c.Server(id).Start(); err != nil {
+			t.Fatal(err)
+		}
+		defer c.Server(id).Kill()
+	}
+	if err := local.Until(t.Context(), 20*time.Second, "the second cluster to stop", func(context.Context) (bool, error) {
+		return slices.ContainsFunc(ids, func(id string) bool {
+			log, _ := os.ReadFile(c.Server(id).Log)
+			return bytes.Contains(log, []byte("other removed servers have elected it"))
+		}), nil
+	}); err != nil {
+		t.Fatal(err)
 	}
 }
 

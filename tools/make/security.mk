@@ -15,3 +15,7 @@ test-oidc: ui/dist/app/index.html ui/test/issuer/node_modules/.stamp build ## Te
 
 access-table: ## Regenerate docs/reference/access.md by calling every RPC with every role
 	go test -count=1 ./sim/bubble -run EveryRPCAgainstEveryRole -update-access
+
+.PHONY: sim-servers
+sim-servers: ## Add, stop, replace and restore servers at random in virtual time, for SEEDS (50) seeds
+	go test ./sim/bubble -count=1 -timeout 0 -run VotersReturn -roster-seeds $(or $(SEEDS),50)

@@ -7,13 +7,11 @@ package duplicate
 
 import (
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"log/slog"
 	"os"
 	"path/filepath"
-	"strings"
 	"syscall"
 	"time"
 
@@ -23,12 +21,13 @@ import (
 	"github.com/forestall/forestall/agent/internal/datadir"
 	"github.com/forestall/forestall/agent/internal/identity"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/host/origin"
 	"github.com/forestall/forestall/internal/host/procset"
 	"github.com/forestall/forestall/internal/version"
 )
 
 const (
-	originFile = "origin.json"
+	originFile = origin.File
 	// copyReportEvery is the interval at which an agent with a copied data directory reports
 	// that to the servers and rereads originFile.
 	copyReportEvery = 2 * time.Second
@@ -47,20 +46,6 @@ type Detector struct {
 	Log     *slog.Logger
 }
 
-// hostID reads an identifier of this host, or returns "" if it is unavailable.
-func hostID(path string) string {
-	b, _ := os.ReadFile(path)
-	return strings.ToLower(strings.TrimSpace(string(b)))
-}
-
-// digest hides an identifier that should not leave its host. It preserves "".
-func digest(id string) string {
-	if id == "" {
-		return ""
-	}
-	return fmt.Sprintf("%.16x", sha256.Sum256([]byte("forestall "+id)))
-}
-
 // BootID returns Hello.boot_id for the data directory at root. The directory's lock admits
 // only one agent per value.
 func BootID(root string) string {
@@ -69,47 +54,33 @@ func BootID(root string) string {
 	if boot == "" || syscall.Stat(root, &dir) != nil {
 		return ""
 	}
-	return digest(fmt.Sprint(boot, " ", dir.Dev, " ", dir.Ino))
+	return origin.Digest(fmt.Sprint(boot, " ", dir.Dev, " ", dir.Ino))
 }
 
-// origin is where the data directory was last used. It is the content of originFile.
-type origin struct {
-	Hardware  string `json:"hardware,omitempty"` // DMI UUID, which a hypervisor changes for a clone; only root can read it
-	System    string `json:"system,omitempty"`   // machine ID of the operating system
-	Address   string `json:"address"`
+// lastUse is where the data directory was last used. It is the content of originFile.
+type lastUse struct {
+	origin.Host
 	Dir       string `json:"dir"`
 	Duplicate bool   `json:"duplicate,omitempty"` // the leader found another agent with this identity
 }
 
-func (d Detector) currentOrigin() origin {
+func (d Detector) currentOrigin() lastUse {
 	dir, _ := filepath.Abs(d.Dir.Root()) // empty only without a working directory
-	return origin{Hardware: digest(hostID("/sys/class/dmi/id/product_uuid")), System: digest(hostID("/etc/machine-id")), Address: d.Address, Dir: dir}
-}
-
-// otherHost reports whether at least two of the three host identifiers differ. A single one
-// changes with a new mainboard, a reinstalled system or a new address.
-func (o origin) otherHost(now origin) bool {
-	changed := 0
-	for _, pair := range [][2]string{{o.Hardware, now.Hardware}, {o.System, now.System}, {o.Address, now.Address}} {
-		if pair[0] != "" && pair[1] != "" && pair[0] != pair[1] {
-			changed++
-		}
-	}
-	return changed >= 2
+	return lastUse{Host: origin.Current(d.Address), Dir: dir}
 }
 
 // copyReason returns why the data directory is considered a copy of another agent's. If it is
 // not a copy, copyReason records the current host and returns "".
 func (d Detector) copyReason() (reason string) {
-	var was origin
+	var was lastUse
 	now := d.currentOrigin()
 	if datadir.ReadJSON(d.Dir.Path(originFile), &was) != nil {
-		was = origin{} // the leader still detects duplicates
+		was = lastUse{} // the leader still detects duplicates
 	}
 	switch {
 	case was.Duplicate:
 		return ErrDetected.Error()
-	case was.otherHost(now):
+	case was.Differs(now.Host):
 		return "it was last used on another host, at " + was.Address
 	case was.Dir != "" && d.hasOriginal(was.Dir):
 		return "the original is still in " + was.Dir

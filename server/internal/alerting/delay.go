@@ -22,6 +22,8 @@ func minDuration(name string) time.Duration {
 		return 30 * time.Second
 	case probeInconclusive, "DatacenterUnreachable", "FederationLeaderLost":
 		return 10 * time.Second
+	case "ServerAbsent":
+		return time.Minute // longer than a restart, or than a new server needs to get its vote
 	case unitApart:
 		return 15 * time.Minute // the groups that move earlier need time to soak
 	}

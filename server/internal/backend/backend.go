@@ -23,6 +23,8 @@ type Members interface {
 	Serves() error
 	// Version returns a server's release, or "" if it is unknown.
 	Version(forestall.ServerID) string
+	// Installation identifies the installation that is a member, or is "" if it is unknown.
+	Installation(forestall.ServerID) string
 	// InGossip reports whether gossip has ever listed a server.
 	InGossip(forestall.ServerID) bool
 	// ClockOffset returns how far a server's clock is ahead of the leader's.

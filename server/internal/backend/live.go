@@ -77,6 +77,7 @@ func (l live) Servers() []rpc.Server {
 	leader, _ := l.raft.Leader()
 	for _, m := range l.raft.Servers() {
 		sv := rpc.Server{ID: m.ID, Address: m.Address, Leader: m.ID == leader, Voter: m.Voter, Version: l.cfg.Members.Version(m.ID), ClockOffset: forestall.Duration(l.cfg.Members.ClockOffset(m.ID)), WriteError: m.WriteError}
+		sv.Installation = l.cfg.Members.Installation(m.ID)
 		alive := l.replica.Alive(m.ID)
 		if m.ID == l.replica.ID || l.cfg.Members.InGossip(m.ID) {
 			sv.Alive = &alive

@@ -130,6 +130,7 @@ type noGossip struct{}
 
 func (noGossip) Serves() error                                { return nil }
 func (noGossip) Version(forestall.ServerID) string            { return "" }
+func (noGossip) Installation(forestall.ServerID) string       { return "" }
 func (noGossip) InGossip(forestall.ServerID) bool             { return false }
 func (noGossip) ClockOffset(forestall.ServerID) time.Duration { return 0 }
 func (noGossip) InitialMembers() string                       { return "" }

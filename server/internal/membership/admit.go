@@ -19,13 +19,14 @@ func joinedWith(t forestall.JoinToken, id forestall.ServerID) bool {
 }
 
 // AdmitServers adds the servers that joined with a token as non-voters, which autopilot
-// promotes once they are stable. It also records the new addresses of members. Gossip only
+// promotes once they are stable. It also records the new addresses of members, and the roster. Gossip only
 // supplies candidates: the use of the token is committed through Raft, and Raft accepts only
 // peers with a server certificate of this cluster.
 func (ms *Members) AdmitServers(ctx context.Context) error {
 	tick := time.NewTicker(2 * time.Second)
 	defer tick.Stop()
 	for {
+		ms.updateRoster(ctx)
 		select {
 		case <-ctx.Done():
 			return nil
@@ -33,7 +34,7 @@ func (ms *Members) AdmitServers(ctx context.Context) error {
 		}
 		ms.recordAddresses(ctx)
 		for _, found := range AliveServers(ms.Gossip) {
-			if ms.isMember(found.ID) || !ms.hasJoinToken(found.ID) {
+			if ms.isMember(found.ID) || entryOf(ms.Raft.State(), found.ID).Member || !ms.hasJoinToken(found.ID) {
 				continue
 			}
 			if err := ms.verify(ctx, found); err != nil {
@@ -62,24 +63,27 @@ func (ms *Members) hasJoinToken(id forestall.ServerID) bool {
 
 // Verify checks that the server at found's address has the certificate of found. Gossip cannot
 // prove that a member is a server, because every agent has the gossip key.
-func Verify(ctx context.Context, pool *peers.Pool, identity *tlsx.Keeper, found consensus.Server) error {
+func Verify(ctx context.Context, pool *peers.Pool, identity *tlsx.Keeper, found consensus.Server) (tls.ConnectionState, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	raw, err := pool.Dial(ctx, "tcp", found.Address)
 	if err != nil {
-		return err
+		return tls.ConnectionState{}, err
 	}
 	defer raw.Close()
 	c := tls.Client(raw, identity.ClientConfig("h2"))
-	if err := c.HandshakeContext(ctx); err != nil {
-		return err
+	err = c.HandshakeContext(ctx)
+	if id, ok := tlsx.IdentityOf(c.ConnectionState()); err == nil && (!ok || id.Role != tlsx.RoleServer || id.Name != string(found.ID)) {
+		err = fmt.Errorf("%s presented the certificate of %s %s: %w", found.Address, id.Role, id.Name, forestall.ErrPermissionDenied)
 	}
-	if id, ok := tlsx.IdentityOf(c.ConnectionState()); !ok || id.Role != tlsx.RoleServer || id.Name != string(found.ID) {
-		return fmt.Errorf("%s presented the certificate of %s %s: %w", found.Address, id.Role, id.Name, forestall.ErrPermissionDenied)
-	}
-	return nil
+	return c.ConnectionState(), err
 }
 
+// verify is like Verify, and also rejects an installation that was removed.
 func (ms *Members) verify(ctx context.Context, found consensus.Server) error {
-	return Verify(ctx, ms.Peers, ms.Keys.Identity, found)
+	cs, err := Verify(ctx, ms.Peers, ms.Keys.Identity, found)
+	if err != nil {
+		return err
+	}
+	return ms.RejectRemoved(cs)
 }

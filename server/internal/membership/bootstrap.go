@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/internal/file/durable"
 	"github.com/forestall/forestall/internal/net/gossip"
 	"github.com/forestall/forestall/internal/net/tlsx"
@@ -85,6 +87,9 @@ func (ms *Members) Bootstrap(ctx context.Context) error {
 	if err := ms.LoadInitialMembers(); err != nil {
 		return err
 	}
+	if ms.Expect == 1 && ms.belongsToACluster(ctx) {
+		return nil
+	}
 	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()
 	var candidates []candidate
@@ -116,6 +121,19 @@ func (ms *Members) Bootstrap(ctx context.Context) error {
 		case <-tick.C:
 		}
 	}
+}
+
+// A leader or a candidate dials each member within listenFor. A certificate that is not older than
+// freshFor belongs to a cluster that is being created.
+const listenFor, freshFor = 3 * time.Second, time.Minute
+
+// belongsToACluster reports whether the cluster that this server once created alone still exists. It
+// has no join list then, but the other servers dial it.
+func (ms *Members) belongsToACluster(ctx context.Context) bool {
+	if has, _ := ms.Raft.HasState(); has || time.Since(tlsx.Issued(ms.Keys.Identity.Certificate().Leaf)) < freshFor {
+		return false
+	}
+	return !backoff.Sleep(ctx, listenFor) || ms.expected.Load()
 }
 
 // waitLog logs why the cluster has not been bootstrapped yet.
@@ -229,6 +247,8 @@ func (ms *Members) checkMemberAgrees(ctx context.Context, m consensus.Server, li
 		return fmt.Sprintf("%s is already in a cluster, led by %s", m.ID, r.GetLeader()) // that leader will contact this server if it is a member
 	case r.GetServer() != string(m.ID):
 		return fmt.Sprintf("the server at %s is %s, not %s", m.Address, r.GetServer(), m.ID)
+	case slices.ContainsFunc(r.GetServers(), func(s *forestallpb.Server) bool { return s.GetLastIndex() > 1 }): // the first entry is the member list
+		return fmt.Sprintf("%s has the state of an existing cluster; if a majority has lost its data, stop this server and run forestall-server recover on %[1]s", m.ID)
 	case r.GetAgreedMembers() == "":
 		return fmt.Sprintf("%s has not agreed to a member list yet; see its log", m.ID)
 	case r.GetAgreedMembers() != formatMembers(list):

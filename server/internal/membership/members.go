@@ -45,7 +45,12 @@ type Members struct {
 	skews   skews
 	located sync.Map                           // verified addresses of the servers that have moved, by ID
 	removed atomic.Bool                        // this server was removed from the cluster
+	denied  atomic.Bool                        // a member rejects this server as removed
 	initial atomic.Pointer[[]consensus.Server] // the initial member list
+
+	// These apply to a server without Raft state.
+	confirmedNew atomic.Bool // the roster shows that it never had any
+	expected     atomic.Bool // another server has opened a Raft connection to it
 }
 
 // ClockOffset returns how far a server's clock is ahead of the leader's, or 0 if it is unknown.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/api/rpc"
 	"github.com/forestall/forestall/internal/net/tlsx"
 	"github.com/forestall/forestall/server/consensus"
@@ -65,7 +66,13 @@ func (ms *Members) Removed(c rpc.Caller) (time.Time, bool) {
 	var r removal
 	state, id := ms.Raft.State(), forestall.ServerID(c.Name)
 	record := state.SecurityRecord(removedPrefix + c.Name)
-	if record.Index == 0 || json.Unmarshal(record.Value, &r) != nil || len(r.CAs) == 0 && time.Now().Before(r.At) {
+	recorded := record.Index > 0 && json.Unmarshal(record.Value, &r) == nil
+	switch {
+	case recorded && len(r.CAs) == 0 && time.Now().Before(r.At):
+		return r.At, false
+	case ms.wasRemoved(state, c):
+		return r.At, true
+	case !recorded || c.Key != "" && ms.Installation(id) == c.Key && ms.isMember(id):
 		return r.At, false
 	}
 	replaced := false
@@ -80,15 +87,27 @@ func (ms *Members) Removed(c rpc.Caller) (time.Time, bool) {
 	return r.At, replaced || !ms.isMember(id)
 }
 
-// AdmitRaft rejects Raft connections from removed servers. It admits a certificate that
-// is newer than the removal: a follower that is behind must not reject a leader that
-// has rejoined since.
-func (ms *Members) AdmitRaft(cs tls.ConnectionState) error {
-	c := trust.CallerOf(cs.VerifiedChains[0][0])
-	if at, removed := ms.Removed(c); removed && c.Issued.Before(at.Truncate(time.Second)) {
+// RejectRemoved returns an error if the peer is a removed server. Unless the roster has its key, it
+// accepts a certificate that is newer than the removal: a follower that is behind must not reject
+// a leader that has rejoined since.
+func (ms *Members) RejectRemoved(cs tls.ConnectionState) error {
+	c := trust.CallerOf(cs.PeerCertificates[0])
+	if at, removed := ms.Removed(c); ms.wasRemoved(ms.Raft.State(), c) || removed && c.Issued.Before(at.Truncate(time.Second)) {
 		return fmt.Errorf("server %s was removed from the cluster", c.Name)
 	}
 	return nil
+}
+
+// AdmitRaft decides on an incoming Raft connection.
+func (ms *Members) AdmitRaft(cs tls.ConnectionState) error {
+	if !ms.hasStateOrIsNew() {
+		ms.expected.Store(true)
+		return errUnconfirmed
+	}
+	if ms.Raft.Leading() && !slices.ContainsFunc(ms.Raft.Servers(), func(m consensus.Server) bool { return m.Voter && m.ID != ms.ID }) {
+		return errors.New("this server is its cluster's only voter, so the peer belongs to another copy of the cluster")
+	}
+	return ms.RejectRemoved(cs)
 }
 
 // ExposedTo lists the removed servers that have the key of the signing CA.
@@ -146,16 +165,30 @@ func (ms *Members) Serves() error {
 	return nil
 }
 
-// WatchRemoval periodically checks whether this server was removed, until ctx ends.
+// MayLead returns an error if a member has reported that this server was removed. That happens to
+// the servers that return after a recovery from their loss, and still have a majority among themselves.
+func (ms *Members) MayLead() error {
+	if ms.denied.Load() {
+		return errors.New("this server was removed from the cluster, but other removed servers have elected it; stop them all, and empty their data_dir")
+	}
+	return nil
+}
+
+// WatchRemoval periodically checks whether this server was removed, until ctx ends or MayLead fails
+// on a leader.
 func (ms *Members) WatchRemoval(ctx context.Context) error {
 	tick := time.NewTicker(removalCheckEvery)
 	defer tick.Stop()
 	for {
-		removed := ms.isRemoved(ctx)
+		removed, denied := ms.isRemoved(ctx)
+		ms.denied.Store(denied)
 		if was := ms.removed.Swap(removed); removed && !was {
 			ms.Log.Error("this server was removed from the cluster and rejects all requests; stop it", "node", ms.ID)
 		} else if was && !removed {
 			ms.Log.Info("this server is a member again", "node", ms.ID)
+		}
+		if denied && ms.Raft.Leading() {
+			return ms.MayLead()
 		}
 		select {
 		case <-ctx.Done():
@@ -165,36 +198,26 @@ func (ms *Members) WatchRemoval(ctx context.Context) error {
 	}
 }
 
-// isRemoved reports whether this server was a member and no longer is. A server that has a
-// leader is a member or is about to become one, even if its log is behind.
-func (ms *Members) isRemoved(ctx context.Context) bool {
-	if leader, _ := ms.Raft.Leader(); leader != "" {
-		return false
+// isRemoved reports whether this server was a member and no longer is, and whether a member has
+// denied it access for that reason. A follower is a member or is about to become one, even if its
+// log is behind. A leader asks only the members that reject its log, and knows the member list best.
+func (ms *Members) isRemoved(ctx context.Context) (removed, denied bool) {
+	leader, _ := ms.Raft.Leader()
+	if leader != "" && leader != ms.ID {
+		return false, false
 	}
-	for _, m := range ms.Raft.Servers() { // empty if this server was never a member
-		if m.ID == ms.ID {
+	removed = leader == "" && ms.removed.Load() // keep the last result if no server with a leader responds
+	for _, m := range ms.Raft.Servers() {       // empty if this server was never a member
+		if m.ID == ms.ID || responds(m) {
 			continue
 		}
-		if list, ok := ms.membersKnownTo(ctx, m); ok {
-			return !slices.Contains(list, string(ms.ID))
+		r, err := ms.statusOf(ctx, m)
+		if errors.Is(convert.FromError(err), forestall.ErrPermissionDenied) {
+			return true, true
+		}
+		if leader == "" && r.GetLeader() != "" {
+			removed = !slices.ContainsFunc(r.GetServers(), func(s *forestallpb.Server) bool { return s.GetId() == string(ms.ID) })
 		}
 	}
-	return ms.removed.Load() // no server with a leader responded, so keep the last result
-}
-
-// membersKnownTo returns the member list according to m. It returns false if m does not
-// respond or has no leader.
-func (ms *Members) membersKnownTo(ctx context.Context, m consensus.Server) ([]string, bool) {
-	r, err := ms.statusOf(ctx, m)
-	if errors.Is(convert.FromError(err), forestall.ErrPermissionDenied) { // m has revoked this server
-		return nil, true
-	}
-	if err != nil || r.GetLeader() == "" {
-		return nil, false
-	}
-	var out []string
-	for _, sv := range r.GetServers() {
-		out = append(out, sv.GetId())
-	}
-	return out, true
+	return removed, false
 }

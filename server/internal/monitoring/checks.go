@@ -110,6 +110,9 @@ func (s *Service) checkCluster(ctx context.Context, admin bool) []diagnose.Resul
 		}
 		if server.Voter {
 			voters = append(voters, c.voter(server, reached[i]))
+		} else if !reached[i] {
+			c.report.Problem(diagnose.Warning, "quorum", "server "+string(server.ID), "the server is absent, and has no vote",
+				"start it, or if it is permanently lost, run forestall server remove "+string(server.ID))
 		} else {
 			c.report.Problem(diagnose.Warning, "quorum", "server "+string(server.ID), "the server does not vote yet", "wait until it has been caught up for 10 s")
 		}

@@ -81,6 +81,9 @@ func (e *Enrollment) Enroll(ctx context.Context, from string, req *forestallpb.E
 	} else if err := forestall.CheckName("name", req.GetName()); err != nil {
 		return nil, err
 	}
+	if j.Role == tlsx.RoleServer && slices.ContainsFunc(e.Raft.Servers(), func(m consensus.Server) bool { return string(m.ID) == id.Name }) {
+		return nil, fmt.Errorf("server %s: %w: choose another id, or if this host replaces that server, first run: forestall server remove %[1]s", id.Name, forestall.ErrExists)
+	}
 	chain, key, err := e.sign(req, id, j.Scope) // sign first, so that an invalid request does not consume the token
 	if err != nil {
 		return nil, err

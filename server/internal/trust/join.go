@@ -6,12 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"time"
 
 	"google.golang.org/grpc"
 
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/internal/net/gossip"
 	"github.com/forestall/forestall/internal/net/tlsx"
 	"github.com/forestall/forestall/internal/version"
@@ -74,11 +76,16 @@ func Join(ctx context.Context, cfg JoinConfig, options ...grpc.DialOption) error
 	return tlsx.SaveIdentity(dir, res.GetCa(), res.GetCertificate(), key)
 }
 
-func enroll(ctx context.Context, servers []string, config *tls.Config, req *forestallpb.EnrollRequest, options []grpc.DialOption) (*forestallpb.EnrollResponse, error) {
+// enroll repeats the call for a few seconds while the server that it reaches has no leader.
+func enroll(ctx context.Context, servers []string, config *tls.Config, req *forestallpb.EnrollRequest, options []grpc.DialOption) (res *forestallpb.EnrollResponse, err error) {
 	c, err := client.Dial(client.Config{Addresses: servers, TLS: config, Options: append([]grpc.DialOption{grpc.WithNoProxy()}, options...)})
 	if err != nil {
 		return nil, err
 	}
-	res, err := c.Enrollment.Enroll(ctx, req)
-	return res, errors.Join(err, c.Close())
+	for try := 0; ; try++ { // the client rotates among the servers
+		res, err = c.Enrollment.Enroll(ctx, req)
+		if leaderless := errors.Is(err, forestall.ErrNoLeader) || errors.Is(err, forestall.ErrNotLeader); !leaderless || try >= 2*len(servers)+10 || !backoff.Sleep(ctx, 300*time.Millisecond) {
+			return res, errors.Join(err, c.Close())
+		}
+	}
 }
