@@ -4,7 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path"
+	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
@@ -29,6 +32,9 @@ type repositoryCheck struct {
 	listedAt time.Time
 	complete uint64          // the first segment that was not found
 	requeued map[string]bool // the files that were archived again since listedAt
+
+	history   []string // the labels of all backups, including expired ones
+	historyOf string   // the newest backup when history was listed
 }
 
 // checkRepository finds the newest backup, and checks that the archive leads from it to the present.
@@ -61,7 +67,7 @@ func (j archiveJob) checkRepository(ctx context.Context) {
 		if gap, err = j.findGap(ctx, repo, usable[0]); err == nil || state.Label != usable[0].Label {
 			state.Gap = gap
 		}
-		state.LastBackup, state.Label, state.Due = usable[0].finished(), usable[0].Label, backupDue(usable)
+		state.LastBackup, state.Label, state.Due = usable[0].finished(), usable[0].Label, usable[0].finished().Add(j.overdueAfter(ctx, repo, usable))
 	}
 	if state.RepositoryError = ""; err != nil {
 		state.RepositoryError = err.Error()
@@ -74,19 +80,48 @@ func (j archiveJob) checkRepository(ctx context.Context) {
 	j.backups = state
 }
 
-// backupDue returns when the next backup is overdue: after one and a half times the longest recent
-// interval, and at least a day and a half. Until the backups span a day, it assumes a weekly schedule.
-// backups is sorted newest first.
-func backupDue(backups []backup) time.Time {
+// overdueAfter returns how long after the newest backup the next one is overdue. The retained backups
+// alone do not show the schedule, because pgBackRest expires those between two full ones first.
+func (j archiveJob) overdueAfter(ctx context.Context, repo repository, retained []backup) time.Duration {
+	c, newest := &j.checked, retained[0]
+	if c.historyOf != newest.Label {
+		out, err := repo.run(ctx, fmt.Sprint("--repo=", newest.Database.Repo), "--recurse", "repo-ls", path.Join("backup", repo.Stanza, "backup.history"))
+		if err == nil { // otherwise the next check tries again
+			c.history, c.historyOf = strings.Fields(out), newest.Label
+		}
+	}
+	labels := slices.Clone(c.history)
+	for _, b := range retained {
+		labels = append(labels, b.Label)
+	}
+	return usualInterval(labels) * 3 / 2
+}
+
+// startInLabel matches when a backup began, in its host's time zone. The label of a differential or
+// incremental backup first names its full one.
+var startInLabel = regexp.MustCompile(`(\d{8}-\d{6})[FDI](\.|$)`)
+
+// usualInterval returns the longest interval between the backups of the last two weeks, and at least a
+// day. Until the backups span a day, it assumes a weekly schedule.
+func usualInterval(labels []string) time.Duration {
 	const day = 24 * time.Hour
-	newest, interval := backups[0].finished(), day
-	if newest.Sub(backups[len(backups)-1].finished()) < day-time.Hour {
-		interval = 7 * day
+	var starts []time.Time
+	for _, label := range labels {
+		if m := startInLabel.FindStringSubmatch(label); m != nil {
+			if at, err := time.Parse("20060102-150405", m[1]); err == nil {
+				starts = append(starts, at)
+			}
+		}
 	}
-	for i := 1; i < len(backups) && newest.Sub(backups[i-1].finished()) < 14*day; i++ {
-		interval = max(interval, backups[i-1].finished().Sub(backups[i].finished()))
+	slices.SortFunc(starts, func(a, b time.Time) int { return b.Compare(a) })
+	if len(starts) == 0 || starts[0].Sub(starts[len(starts)-1]) < day-time.Hour {
+		return 7 * day
 	}
-	return newest.Add(interval * 3 / 2)
+	interval := day
+	for i := 1; i < len(starts) && starts[0].Sub(starts[i-1]) < 14*day; i++ {
+		interval = max(interval, starts[i-1].Sub(starts[i]))
+	}
+	return interval
 }
 
 // findGap describes the first file after b that the archive lacks and the primary cannot supply.

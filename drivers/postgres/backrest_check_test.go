@@ -18,11 +18,11 @@ func TestBackupDueFollowsTheSchedule(t *testing.T) {
 		"weekly":       {[]int64{0, 1, 168}, 250*time.Hour + 30*time.Minute},
 		"old backups":  {[]int64{0, 24, 48, 96, 144, 192, 240, 288, 336, 9000}, 72 * time.Hour},
 	} {
-		backups := make([]backup, len(tt.hoursAgo))
-		for i, hours := range tt.hoursAgo {
-			backups[i].Timestamp.Stop = 1e9 - hours*3600
+		var labels []string
+		for _, hours := range tt.hoursAgo {
+			labels = append(labels, "19990101-000000F_"+time.Unix(1e9-hours*3600, 0).UTC().Format("20060102-150405I"))
 		}
-		if got := backupDue(backups).Sub(backups[0].finished()); got != tt.want {
+		if got := usualInterval(labels) * 3 / 2; got != tt.want {
 			t.Errorf("%s: overdue after %v, want %v", name, got, tt.want)
 		}
 	}

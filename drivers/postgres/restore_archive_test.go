@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
@@ -188,4 +189,22 @@ func TestBackupGapIsRepairedOrFoundByDryRun(t *testing.T) {
 	g.pgbackrest("backup")
 	g.awaitBackupState(t, g.primary, "the backup ends the report", func(s forestall.BackupState) bool { return s.Gap == "" })
 	g.restore(before, "2")
+}
+
+// With repo1-retention-diff, the daily backups between two full ones are expired.
+func TestBackupScheduleIncludesExpiredBackups(t *testing.T) {
+	g := newBackedUpGroup(t)
+	g.Driver.repositoryEvery = 0
+	history := g.dir + "/repo/backup/db/backup.history/"
+	g.pgbackrest("backup")
+	if found, _ := filepath.Glob(history + "*/*F.manifest.*"); len(found) != 1 {
+		t.Fatalf("pgBackRest's history: %v", found)
+	}
+	for days := 1; days <= 3; days++ {
+		at := time.Now().AddDate(0, 0, -days)
+		noError(t, os.MkdirAll(history+at.Format("2006"), 0o755))
+		noError(t, os.WriteFile(history+at.Format("2006/20060102-150405F_20060102-150405D")+".manifest.gz", nil, 0o644))
+	}
+	g.pgbackrest("backup")
+	g.awaitBackupState(t, g.primary, "a daily schedule", func(s forestall.BackupState) bool { return s.Due.Sub(s.LastBackup).Round(time.Hour) == 36*time.Hour })
 }

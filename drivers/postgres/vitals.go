@@ -88,16 +88,11 @@ func (s *server) observeVitals(ctx context.Context, v *vitals, accepting bool, o
 	o.Progress = o.Progress || o.LongFlush
 }
 
-// testCommit commits a logical message, the smallest write that is flushed to disk. It does not wait
-// for synchronous standbys, and needs no lock on a table.
+// testCommit commits the smallest write that is flushed to disk, without waiting for synchronous standbys.
 func (s *server) testCommit(ctx context.Context, v *vitals) error {
 	key := keyOf(s.dir, s.r.Port)
-	commit := func(c *pooledConn) error {
-		_, err := c.Exec(ctx, "SET LOCAL synchronous_commit = local; SELECT pg_logical_emit_message(true, 'forestall', '')")
-		return err
-	}
 	if c := v.session.take(key); c != nil {
-		if err := commit(c); !c.IsClosed() {
+		if err := pglogin.CommitNothing(ctx, c.Conn, true); !c.IsClosed() {
 			v.session.put(key, c)
 			return err
 		}
@@ -112,7 +107,7 @@ func (s *server) testCommit(ctx context.Context, v *vitals) error {
 		return err
 	}
 	defer v.session.put(key, c)
-	return commit(c)
+	return pglogin.CommitNothing(ctx, c.Conn, true)
 }
 
 // lastWALWrite returns the latest modification time of the WAL files, or 0 if they cannot be

@@ -88,3 +88,22 @@ func TestPrimaryOnFailingDisk(t *testing.T) {
 		t.Errorf("the new primary has %s of 2 rows", n)
 	}
 }
+
+func TestLogicalConsumersDoNotSeeTheTestCommit(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	b.Spec.Postgres.Settings["wal_level"], b.Spec.Postgres.Settings["wal_writer_delay"] = "logical", "10s"
+	writer, _ := b.Server(t, "pg-1", "", 1)
+	b.Do(t, (*Driver).Activate, writer)
+	must(t, writer, "SELECT pg_create_logical_replication_slot('feed', 'test_decoding')")
+	s, _, err := b.Driver.observe(writer)
+	noError(t, err)
+	before := must(t, writer, "SELECT pg_current_wal_insert_lsn()")
+	noError(t, s.testCommit(t.Context(), new(vitals)))
+	if must(t, writer, "SELECT pg_current_wal_flush_lsn() > '"+before+"'") != "t" {
+		t.Error("the test commit was not flushed")
+	}
+	if seen := must(t, writer, "SELECT coalesce(string_agg(data, ';'), 'nothing') FROM pg_logical_slot_get_changes('feed', NULL, NULL, 'skip-empty-xacts', '1')"); seen != "nothing" {
+		t.Errorf("the consumer gets %s", seen)
+	}
+}

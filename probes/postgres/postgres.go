@@ -159,7 +159,7 @@ func (p *prober) work(ctx context.Context, c *pgx.Conn) (string, error) {
 	if pglogin.Code(err) != lockNotAvailable || stuck > 0 { // a probe that is stuck on the disk holds a lock too
 		return summary, err
 	}
-	if _, err := c.Exec(ctx, "SELECT pg_logical_emit_message(true, 'forestall', '')"); err != nil {
+	if err := pglogin.CommitNothing(ctx, c, false); err != nil {
 		return "", fmt.Errorf("write: %w", err)
 	}
 	return "warning: table forestall.probe is locked; committed a WAL record instead", nil
