@@ -3,6 +3,7 @@
 package power
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -70,7 +71,23 @@ func (d Device) query(ctx context.Context) (bool, error) {
 		}
 		err = fmt.Errorf("%w; for a host that is off, a fence agent must also print \"Status: OFF\"", err)
 	}
+	if err != nil && d.terminated(ctx) {
+		return true, nil
+	}
 	return false, err
+}
+
+// terminated reports whether EC2 lists the host as terminated. fence_aws reports that state with the same
+// error as an unknown instance, which may be running in another region or account.
+func (d Device) terminated(ctx context.Context) bool {
+	plug := cmp.Or(d.Options["plug"], d.Options["port"])
+	if filepath.Base(d.Agent) != "fence_aws" || plug == "" {
+		return false
+	}
+	d.Options = maps.Clone(d.Options)
+	d.Options["filter"], d.Options["separator"] = "instance-state-name=terminated", ","
+	output, err := d.run(ctx, "list")
+	return err == nil && slices.ContainsFunc(strings.Fields(output), func(line string) bool { return strings.HasPrefix(line, plug+",") })
 }
 
 // switchTo runs the action "on" or "off", and reads the power state back.

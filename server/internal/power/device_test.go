@@ -1,7 +1,10 @@
 package power
 
 import (
+	"context"
+	"errors"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -47,5 +50,49 @@ func TestFenceAgentFailureDoesNotConfirmPowerOff(t *testing.T) {
 				t.Errorf("got %v, want %q", err, want)
 			}
 		})
+	}
+}
+
+// fakeEC2 replaces the AWS library of fence_aws. It has one instance, i-1, in the state $STATE.
+const fakeEC2 = `import os, types
+def set_stream_logger(*args): pass
+def select(Filters):
+    instance = types.SimpleNamespace(id="i-1", state={"Name": os.environ["STATE"]})
+    fields = {"instance-id": instance.id, "instance-state-name": instance.state["Name"]}
+    return [instance] if all(fields[f["Name"]] in f["Values"] for f in Filters) else []
+def resource(*args, **options): return types.SimpleNamespace(instances=types.SimpleNamespace(filter=select))
+`
+
+func TestTerminatedEC2InstanceIsOff(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	if err := errors.Join(os.WriteFile(dir+"/boto3.py", []byte(fakeEC2), 0o600), os.WriteFile(dir+"/requests.py", []byte("HTTPError = None"), 0o600),
+		os.MkdirAll(dir+"/botocore", 0o700), os.WriteFile(dir+"/botocore/__init__.py", nil, 0o600),
+		os.WriteFile(dir+"/botocore/exceptions.py", []byte("class ClientError(Exception): pass\nConnectionError = EndpointConnectionError = NoRegionError = ClientError"), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	for _, tt := range []struct {
+		plug, state string
+		off, fails  bool
+	}{
+		{"i-1", "running", false, false},
+		{"i-1", "terminated", true, false},
+		{"i-1", "shutting-down", false, true},
+		{"i-2", "terminated", false, true}, // a wrong ID or region proves nothing
+	} {
+		d := Device{Agent: "fence_aws", Options: map[string]string{"plug": tt.plug, "region": "test"}, Timeout: time.Minute}
+		program, err := d.program()
+		if err != nil {
+			t.Fatal(err)
+		}
+		d.execute = func(ctx context.Context, input string) (string, error) {
+			cmd := exec.CommandContext(ctx, program)
+			cmd.Stdin, cmd.Env = strings.NewReader(input), []string{"PYTHONPATH=" + dir, "STATE=" + tt.state}
+			out, err := cmd.CombinedOutput()
+			return string(out), err
+		}
+		if off, err := d.query(t.Context()); off != tt.off || (err != nil) != tt.fails {
+			t.Errorf("%s while i-1 is %s: off %t, %v", tt.plug, tt.state, off, err)
+		}
 	}
 }
