@@ -123,9 +123,13 @@ func Among(k *situation.Group, env forestall.EnvironmentID, tier forestall.Tier,
 	if !anyHost {
 		criteria = "selected by the spec, connected"
 	}
+	remedy := "add a node or a slot in " + string(env)
+	if len(fit) == 0 && slices.ContainsFunc(e.Nodes, func(n situation.NodeInfo) bool { return portInUse(k, n.ID) }) {
+		criteria, remedy = criteria+", without another instance on process.port", "add a node in "+string(env)+", or remove process.port"
+	}
 	p.Checks = append(p.Checks,
 		slotLimit(e, cmp.Or(e.Capacity, slots)),
-		memory.explain(situation.NewGuard("destination-capacity", len(fit) > 0, fmt.Sprintf("%s nodes in %s are eligible (%s, not paused, with a free slot, and hosting no other copy of the data)", eligible(*e, len(fit)), env, criteria), "at least 1", "add a node or a slot in "+string(env)), ""),
+		memory.explain(situation.NewGuard("destination-capacity", len(fit) > 0, fmt.Sprintf("%s nodes in %s are eligible (%s, not paused, with a free slot, and hosting no other copy of the data)", eligible(*e, len(fit)), env, criteria), "at least 1", remedy), ""),
 	)
 	return p
 }
@@ -137,7 +141,7 @@ func eligibleNodes(k *situation.Group, e *situation.EnvironmentInfo, suitable fu
 	fit := make([]situation.NodeInfo, 0, len(e.Nodes))
 	for _, n := range e.Nodes {
 		switch {
-		case !n.CanHost(), n.Late, excludedAsSourceNode(k, n.ID), k.Occupied(n.ID), k.HasCopy(n.ID), !suitable(n):
+		case !n.CanHost(), n.Late, excludedAsSourceNode(k, n.ID), k.Occupied(n.ID), k.HasCopy(n.ID), portInUse(k, n.ID), !suitable(n):
 		case k.HoldOnNode(e.ID, n.ID) != nil:
 			held = append(held, n)
 		default:
@@ -148,6 +152,13 @@ func eligibleNodes(k *situation.Group, e *situation.EnvironmentInfo, suitable fu
 		return held
 	}
 	return fit
+}
+
+// portInUse reports whether a working instance on n listens on the port that a new one would need.
+func portInUse(k *situation.Group, n forestall.NodeID) bool {
+	return k.In.Spec.Driver == "process" && k.In.Status.FixedPort && slices.ContainsFunc(slices.Concat(k.Active, k.Standbys), func(m *situation.Member) bool {
+		return m.Node == n && m.Health != forestall.HealthFailed && (m.IsActive() || m.Tier == forestall.Hot)
+	})
 }
 
 // bestNode chooses the node for a new resource. In order of priority, it prefers a node without two

@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/forestall/forestall/api/forestall"
@@ -26,5 +27,21 @@ func TestEverySynchronousStandbyIsProvisionedAndKept(t *testing.T) {
 	in.Members = append(in.Members, fixture.StandbyMember("shop-3", "north"))
 	if d := Decide(in); d.Operation != "" {
 		t.Errorf("with two standbys: %s, want no operation: %s", d.Operation, d.Reason)
+	}
+}
+
+func TestStandbyIsNotPlacedWhereAnActiveInstanceHasItsPort(t *testing.T) {
+	for _, fixed := range []bool{false, true} {
+		in := fixture.Base()
+		in.Spec.Instances, in.Status.FixedPort = 2, fixed
+		in.Spec.Standbys[0].When.Always = true
+		in.Members = []situation.Member{fixture.ActiveMember("shop-1", "east", 20), fixture.ActiveMember("shop-2", "west", 20)}
+		d := Decide(in)
+		if placed := d.Operation == forestall.PreProvision && d.Node == "west-1"; placed == fixed {
+			t.Errorf("fixed port %t: %q on %q: %s", fixed, d.Operation, d.Node, d.Reason)
+		}
+		if fixed && !strings.Contains(d.Reason, "process.port") {
+			t.Errorf("the reason does not name the port: %s", d.Reason)
+		}
 	}
 }
