@@ -28,7 +28,8 @@ type World struct {
 	placed    map[placement]*instance
 	addresses map[string]*instance
 	watchers  map[placement][]chan struct{}
-	serial    int // source of process IDs, ports and guest addresses
+	forgotten map[placement]bool // external endpoints of which their watching node has no record
+	serial    int                // source of process IDs, ports and guest addresses
 
 	impairmentOf func(forestall.GroupID, Instance) Impairment // may be nil
 	reporting    func(location string) bool                   // may be nil
@@ -115,7 +116,7 @@ type workload struct {
 func NewWorld(reaches func(from, to string) bool) *World {
 	return &World{
 		reaches: reaches, began: time.Now(), off: map[string]bool{}, workloads: map[forestall.GroupID]*workload{},
-		placed: map[placement]*instance{}, addresses: map[string]*instance{}, watchers: map[placement][]chan struct{}{},
+		placed: map[placement]*instance{}, addresses: map[string]*instance{}, watchers: map[placement][]chan struct{}{}, forgotten: map[placement]bool{},
 	}
 }
 

@@ -385,6 +385,9 @@ func (d nodeDriver) Deprovision(ctx context.Context, ref drivers.Ref) (drivers.R
 func (d nodeDriver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Observed, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	if d.forgotten[placement{d.node, ref.Resource}] {
+		return forestall.Observed{Resource: ref.Resource, Running: "unknown", ReadyWhy: "not adopted yet"}, nil
+	}
 	t := &task{nodeDriver: d, instance: d.find(ref), ref: ref}
 	o := forestall.Observed{Resource: ref.Resource, Running: "no", ReadyWhy: "not running"}
 	o.DataEmpty = ref.Spec.Process != nil && ref.Spec.Process.DataSubdir == "" && (t.instance == nil || !t.hasFiles)

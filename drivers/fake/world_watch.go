@@ -10,12 +10,22 @@ import (
 // Watch implements drivers.Watcher.
 func (d nodeDriver) Watch(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 	return d.run(ctx, ref, func(t *task) error {
-		if ref.How == forestall.FenceImmediate {
-			return nil
+		if ref.How != forestall.FenceImmediate {
+			if err := t.probe(); err != nil {
+				return err
+			}
 		}
-		return t.probe()
+		delete(d.forgotten, placement{d.node, ref.Resource})
+		return nil
 	})
 }
 
-// Unwatch implements drivers.Watcher. A node keeps no state of an endpoint.
+// ForgetEndpoint makes a node lose its record of an external endpoint, until its next Watch.
+func (w *World) ForgetEndpoint(location string, id forestall.ResourceID) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.forgotten[placement{location, id}] = true
+}
+
+// Unwatch implements drivers.Watcher.
 func (nodeDriver) Unwatch(drivers.Ref) error { return nil }

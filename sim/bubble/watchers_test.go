@@ -160,3 +160,20 @@ func TestManualMoveToStaticMemberWorksWhileItsAgentIsDown(t *testing.T) {
 		}
 	}
 }
+
+// A node deletes its record when it loses the endpoint, which can be just after it was asked to take it back.
+func TestWatcherWithoutARecordRestoresIt(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p := startEndpoints(t, func(*groupPlan) {})
+		Call(p.Cluster, p.API.SetHold, &forestallpb.SetHoldRequest{Mode: "pause", Scope: "group", Name: "web", Reason: "the test"})
+		ready := func() bool {
+			return Call(p.Cluster, p.API.GetResource, &forestallpb.GetResourceRequest{Id: string(p.b)}).GetObserved().GetReady()
+		}
+		p.world.ForgetEndpoint(string(p.resource(p.b).Node), p.b)
+		time.Sleep(15 * time.Second)
+		if !ready() {
+			t.Error("the standby is not ready:", p.describe())
+		}
+	})
+}

@@ -144,6 +144,9 @@ func (w *Watcher) check(ctx context.Context) {
 	if err != nil {
 		seen = forestall.Observed{Running: "unknown", ReadyWhy: err.Error()}
 	}
+	if err == nil && seen.Address == "" && !before.Busy {
+		w.watchAgain(ctx, as, ref)
+	}
 	seen.Resource, seen.At, seen.DataSize = w.id, at.UTC(), w.dataSize.Load()
 	seen.Epoch, seen.Glass = w.cfg.Epochs.Highest(as.Resource.Group), w.cfg.Epochs.BreakGlass(ctx, as.Resource.Group, w.id)
 	seen.Granted = w.cfg.Granted(as.Resource.Group, seen.Epoch)
@@ -175,6 +178,23 @@ func (w *Watcher) observe(ctx context.Context, ref drivers.Ref) (forestall.Obser
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	return w.driver.Monitor(expiry.Tolerate(ctx), ref) // the leader decides whether an expiry is a failure
+}
+
+// watchAgain restores the record of an adopted external endpoint. A node deletes that record when it
+// loses the endpoint, which can be just after a task has asked it to take the endpoint back.
+func (w *Watcher) watchAgain(ctx context.Context, as assignment.Assigned, ref drivers.Ref) {
+	driver, external := w.driver.(drivers.Watcher)
+	if r := as.Resource; !external || r.Claim != "" || !as.Spec.Capabilities().Unmanaged || r.Address == "" || r.Role == forestall.RoleNone {
+		return
+	}
+	if ref.Role = as.Resource.Role; as.Resource.Health == forestall.HealthFailed {
+		ref.How = forestall.FenceImmediate // a failed endpoint cannot pass the task's probes
+	}
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	if _, err := driver.Watch(ctx, ref); err != nil {
+		w.cfg.Log.Debug("cannot watch the endpoint again", "resource", w.id, "err", err)
+	}
 }
 
 // trackProcesses stores the resource's process IDs for the collectors. If none of the previous
