@@ -668,7 +668,7 @@ func TestRunRejectsMismatchedDataDirOrToken(t *testing.T) {
 			return Run(ctx, p.cfg, p.parts())
 		}
 		for want, change := range map[string]func(*fixture){
-			`belongs to node "east-1", this is "east-2"`:           func(p *fixture) { p.cfg.Node = "east-2" },
+			`keep node: east-1`:                                    func(p *fixture) { p.cfg.Node = "east-2" },
 			"the join token is for another cluster":                func(p *fixture) { p.cfg.JoinToken = other.token.String() },
 			"has a certificate but no node.json":                   func(p *fixture) { os.Remove(filepath.Join(p.cfg.DataDir, "node.json")) },
 			"not of the form ID.SECRET.CAHASH":                     func(p *fixture) { p.cfg.JoinToken = "nonsense" },

@@ -21,3 +21,6 @@ func (c Config) identity(dial conns.Dialer, log *slog.Logger) identity.Config {
 		Node: c.Node, Environment: c.Environment, Address: c.Address, Slots: c.Slots, Servers: c.Servers, Token: c.token, Dial: dial, Log: log,
 	}
 }
+
+// CheckDataDir returns an error if the data directory belongs to another node. It changes nothing.
+func (c Config) CheckDataDir() error { return identity.CheckName(c.DataDir, c.Node) }

@@ -75,3 +75,15 @@ func checkOrigin(dir string, now origin.Host, log *slog.Logger) error {
 	}
 	return nil
 }
+
+// CheckDataDir returns an error if the data directory is readable, and belongs to a server with another
+// ID. It changes nothing.
+func (c Config) CheckDataDir() error {
+	var id forestall.ServerID
+	owner, _ := os.ReadFile(filepath.Join(c.DataDir, "owner"))
+	if _, err := fmt.Sscanf(string(owner), "server %s of", &id); err == nil && id != c.ID {
+		return fmt.Errorf("data_dir %s belongs to server %s, but id is %s; keep id: %[2]s, which need not match the host's name, "+
+			"or give a second server a directory of its own", c.DataDir, id, c.ID)
+	}
+	return nil
+}

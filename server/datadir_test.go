@@ -2,6 +2,7 @@ package server
 
 import (
 	"errors"
+	"fmt"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -66,5 +67,15 @@ func TestClonedDataDirectoryIsRejectedUntilTheMoveIsConfirmed(t *testing.T) {
 	}
 	if err := errors.Join(os.Remove(filepath.Join(dir, origin.File)), checkOrigin(dir, clone, log)); err != nil {
 		t.Fatal(err)
+	}
+}
+
+func TestRenamedServerIsToldToKeepItsID(t *testing.T) {
+	cfg := Config{ID: "s1", DataDir: t.TempDir()}
+	if err := errors.Join(cfg.CheckDataDir(), claimDataDir(cfg.DataDir, "s1", "prod"), cfg.CheckDataDir()); err != nil {
+		t.Fatal(err)
+	}
+	if cfg.ID = "db1"; !strings.Contains(fmt.Sprint(cfg.CheckDataDir()), "keep id: s1") {
+		t.Errorf("got %v", cfg.CheckDataDir())
 	}
 }

@@ -39,6 +39,9 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 	if err := cfg.Check(); err != nil {
 		return nil, err
 	}
+	if err := cfg.CheckDataDir(); err != nil {
+		return nil, err
+	}
 	parts.Webhooks = cmp.Or(parts.Webhooks, http.DefaultClient)
 	s := &Server{cfg: cfg, parts: parts, log: log, registry: prometheus.NewRegistry()}
 	var undo []func()

@@ -133,6 +133,9 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 		return usageError{err}
 	}
 	if o.check {
+		if err := cfg.CheckDataDir(); err != nil {
+			return usageError{err}
+		}
 		_, err := fmt.Fprintln(stdout, "ok")
 		return err
 	}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"io"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -11,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/forestall/forestall/internal/file/durable"
 	"github.com/forestall/forestall/internal/host/local"
 )
 
@@ -97,5 +99,17 @@ func TestBenchRunsRealAgentAndCleansUp(t *testing.T) {
 		return true, err
 	}); err != nil {
 		t.Error(err)
+	}
+}
+
+func TestCheckConfigFindsARenamedNode(t *testing.T) {
+	dir := t.TempDir()
+	file := filepath.Join(dir, "agent.yaml")
+	config := "schema: forestall.agent/v1\nnode: new\nenvironment: east\naddress: 127.0.0.1\nservers: [127.0.0.1:7400]\ndata_dir: " + dir + "\n"
+	if err := errors.Join(os.WriteFile(file, []byte(config), 0o600), os.WriteFile(filepath.Join(dir, "node.json"), durable.Seal([]byte(`{"node":"old"}`)), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	if err := run(t.Context(), []string{"-config", file, "-check-config"}, io.Discard, io.Discard); err == nil || !strings.Contains(err.Error(), "keep node: old") {
+		t.Errorf("got %v", err)
 	}
 }

@@ -92,6 +92,9 @@ func run(ctx context.Context, args []string) error {
 		return usageError{err}
 	}
 	if *check {
+		if err := cfg.CheckDataDir(); err != nil {
+			return usageError{err}
+		}
 		fmt.Println("ok")
 		return nil
 	}

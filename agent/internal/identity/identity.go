@@ -11,6 +11,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"os"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -80,9 +81,23 @@ func loadOrCreate(dir datadir.Dir, cfg Config) (Node, error) {
 		return n, fmt.Errorf("read %s: %w: restore it, or start with an empty data directory and a new join token", dir.Path(File), err)
 	}
 	if n.Node != cfg.Node {
-		return n, fmt.Errorf("data directory %s belongs to node %q, this is %q: give each node a directory of its own", dir.Root(), n.Node, cfg.Node)
+		return n, renamed(dir.Root(), n.Node, cfg.Node)
 	}
 	return n, nil
+}
+
+func renamed(dir string, was, now forestall.NodeID) error {
+	return fmt.Errorf("data directory %s belongs to node %s, but node is %s; keep node: %[2]s, which need not match the host's name; "+
+		"another directory would abandon this node's data, and is right only for a second agent", dir, was, now)
+}
+
+// CheckName returns an error if the data directory at root is readable, and belongs to another node.
+func CheckName(root string, node forestall.NodeID) error {
+	var n Node
+	if datadir.ReadJSON(filepath.Join(root, File), &n) == nil && n.Node != node {
+		return renamed(root, n.Node, node)
+	}
+	return nil
 }
 
 // loadCertificate returns the node's certificate. If there is none, it joins the cluster
