@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"slices"
 	"time"
@@ -22,6 +23,12 @@ type unitDescriber interface {
 
 // describeHost reports what the host offers to a new group.
 func (a *Agent) describeHost(ctx context.Context, q discovered.Query) (inv discovered.Inventory, err error) {
+	if q.IssuedTLS != nil {
+		if obstacle := a.checkIssuedTLS(ctx, *q.IssuedTLS); obstacle != nil {
+			inv.TLSObstacle = obstacle.Error()
+		}
+		return inv, nil
+	}
 	units, onHost := a.parts.Drivers[discovered.Unit].(unitDescriber)
 	if !onHost {
 		return inv, errors.New("this agent has no systemd driver")
@@ -51,6 +58,22 @@ func (a *Agent) describeHost(ctx context.Context, q discovered.Query) (inv disco
 		inv.Unit.HTTP = a.speaksHTTP(ctx, q, inv.Findings)
 	}
 	return inv, err
+}
+
+// tlsChecker is a driver whose servers can use the node's workload certificate.
+type tlsChecker interface {
+	CheckIssuedTLS(ctx context.Context, node forestall.NodeID, host string, spec forestall.GroupSpec) error
+}
+
+func (a *Agent) checkIssuedTLS(ctx context.Context, spec forestall.GroupSpec) error {
+	driver, can := a.parts.Drivers[spec.Driver].(tlsChecker)
+	if !can {
+		return fmt.Errorf("the agent's driver %s does not support issued certificates", spec.Driver)
+	}
+	if spec = spec.WithDefaults(); spec.Validate() != nil || a.permit(spec) != nil {
+		return nil // the group cannot run here
+	}
+	return driver.CheckIssuedTLS(ctx, a.cfg.Node, a.cfg.Address, spec)
 }
 
 // speaksHTTP reports whether the queried unit passes discovered.HangProbe in half of a probe's timeout. A slower

@@ -114,3 +114,16 @@ func Secret(t Target, option string) (string, error) {
 	}
 	return secret, nil
 }
+
+// Authorization returns the Authorization header for the token in the probe's token_file, or "" if it has none.
+func Authorization(t Target) (string, error) {
+	token, err := Secret(t, "token_file")
+	if err != nil || token == "" {
+		return "", err
+	}
+	token = strings.TrimPrefix(strings.TrimSpace(strings.TrimPrefix(token, "\ufeff")), "Bearer ")
+	if token == "" || strings.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' }) {
+		return "", Unclear(fmt.Errorf("options.token_file: %s must contain only the token, on one line", t.Spec.Options["token_file"]))
+	}
+	return "Bearer " + token, nil
+}

@@ -52,6 +52,8 @@ func (r *Runner) remedy(ctx context.Context, t forestall.Task, spec forestall.Gr
 	output, err := r.cfg.Remedy(ctx, remedy.Args(t.Group, t.Resource, data), remedy.OSUser)
 	if output = strings.TrimSpace(strings.ToValidUTF8(output, "")); output == "" {
 		output = "none"
+	} else {
+		output = forestall.QuoteOutput(output)
 	}
 	switch {
 	case err == nil:

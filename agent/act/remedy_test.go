@@ -52,8 +52,8 @@ func TestRemedyReportsOutputOrTimeout(t *testing.T) {
 		slow.ID = "slow.remedy"
 		b.submit(t, remedyTask("1s"), remedyTask("1s"), slow)
 		time.Sleep(time.Minute)
-		b.wantResult(t, "op.remedy", true, "output: grown")
-		b.wantResult(t, "slow.remedy", false, "killed after its timeout of 10s; output: half done")
+		b.wantResult(t, "op.remedy", true, "output: ⟦grown⟧")
+		b.wantResult(t, "slow.remedy", false, "killed after its timeout of 10s; output: ⟦half done⟧")
 		if len(b.ran) != 2 || !strings.HasSuffix(b.ran[0][2], "/r1/data") {
 			t.Errorf("ran %q", b.ran)
 		}

@@ -15,6 +15,7 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/spec/specref"
 )
 
 // query holds a metric selector from the group spec or, if the spec has none, the selectors of
@@ -164,7 +165,7 @@ func (c *scraper) report(s *sink) {
 // absent records why q matches no series. name is the name of the selected metric if the
 // endpoint exports it.
 func (c *scraper) absent(series string, q query, name string) {
-	problem := c.spec.Path + " has no such metric; correct the name, or export it from the start"
+	problem := specref.WithoutQuery(c.spec.Path) + " has no such metric; correct the name, or export it from the start"
 	switch {
 	case q.text == "":
 		c.status.note(series, forestall.NotWatched, "no standard metric was found; set "+q.field)

@@ -146,7 +146,7 @@ func TestDefaultProbeDetectsHungDatabase(t *testing.T) {
 // needsScan reports whether a spec field holds free-form text or an address and has no "names"
 // struct tag. Allow lists need driver-specific code to check such a field.
 func needsScan(f reflect.StructField) bool {
-	freeForm := f.Type == reflect.TypeFor[map[string]string]() || f.Type == reflect.TypeFor[[]string]() || f.Tag.Get("redact") != ""
+	freeForm := f.Type == reflect.TypeFor[map[string]string]() || f.Type == reflect.TypeFor[[]string]() || f.Tag.Get("redact") == "true"
 	key := yamlKey(f)
 	address := strings.HasSuffix(key, "port") || strings.HasSuffix(key, "address") || strings.HasSuffix(key, "uri") || strings.HasSuffix(key, "url")
 	return (freeForm || address) && f.Tag.Get("names") == ""

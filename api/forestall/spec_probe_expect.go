@@ -92,7 +92,11 @@ func (e Expectation) Holds(got string) error {
 	if holds {
 		return nil
 	}
-	return fmt.Errorf("%s is %q, expected %s %s", e.Subject, got[:min(len(got), 120)], e.Operator, e.Value)
+	quote := strconv.Quote
+	if e.Subject == "body" {
+		quote = QuoteOutput
+	}
+	return fmt.Errorf("%s is %s, expected %s %s", e.Subject, quote(got[:min(len(got), 120)]), e.Operator, e.Value)
 }
 
 // Limit returns the upper bound that e sets. ok is false if it sets none.

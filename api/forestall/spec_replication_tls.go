@@ -21,7 +21,7 @@ func (s GroupSpec) validateReplicationTLS(f *fieldChecker) {
 		rejectSettings(f, "postgres", "tls", p.Settings, "ssl", "ssl_cert_file", "ssl_key_file")
 	}
 	if m := s.MySQL; m != nil && m.TLS == TLSIssued {
-		rejectSettings(f, "mysql", "tls", m.Options(), "ssl", "skip_ssl", "ssl_cert", "ssl_key")
+		rejectSettings(f, "mysql", "tls", m.Options(), "ssl", "skip_ssl", "ssl_ca", "ssl_cert", "ssl_key")
 	}
 	if r := s.Redis; r != nil && r.ReplicationTLS == TLSIssued {
 		if r.TLS != nil {

@@ -67,14 +67,14 @@ func resultOf(err error) string {
 }
 
 // audit writes a call to the audit log. req may be nil. The request's parameters may be secret
-// and are not recorded.
-func (i *interceptor) audit(c Caller, method string, req proto.Message, approver string, err error) {
+// and are not recorded. changed describes the effect of a successful call, if that is known.
+func (i *interceptor) audit(c Caller, method string, req proto.Message, approver, changed string, err error) {
 	if i.security == nil {
 		return
 	}
 	r := &forestallpb.AuditRecord{
 		Actor: cmp.Or(c.Name, "anonymous"), Action: path.Base(method), Target: targetOf(req), Result: resultOf(err),
-		Reason: textOf(req, "reason"), From: c.From, Approver: approver,
+		Reason: textOf(req, "reason"), From: c.From, Approver: approver, Message: changed,
 	}
 	if c.Role == RoleAgent || c.Role == RoleServer {
 		r.Actor = c.String()
@@ -99,7 +99,7 @@ func withoutValues(err error) string {
 		faults = forestall.FieldErrors{one}
 	}
 	if len(faults) == 0 {
-		return err.Error()
+		return forestall.HideOutput(err.Error())
 	}
 	var fields []string
 	for _, f := range faults {

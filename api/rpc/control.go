@@ -226,6 +226,7 @@ func (v statusView) group(g forestall.Group) (*forestallpb.Group, error) {
 	}); ok {
 		out.Load = loads.Load(g.Spec.ID)
 	}
+	out.Unencrypted = unencrypted(g.Spec, out.GetResources())
 	out.Unchecked = unchecked(live, g.Spec.ID)
 	out.LostWeights = lostWeights(live, g.Spec.ID)
 	out.Reads = readEndpoints(live, g.Spec)

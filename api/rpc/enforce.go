@@ -22,10 +22,10 @@ func (i *interceptor) enforce(ctx context.Context, method string, r rule, reques
 	if r.need == agentOnly {
 		return next(ctx, req)
 	}
-	changes := r.changes(req)
+	changes, changed := r.changes(req), i.changesOf(ctx, req)
 	defer func() {
 		if changes || resultOf(err) == resultDenied {
-			i.audit(c, method, req, approver, err)
+			i.audit(c, method, req, approver, changed(resp), err)
 		}
 	}()
 	v := view{caller: c}
@@ -95,7 +95,7 @@ func (s filteredStream) RecvMsg(m any) error {
 	}
 	req, _ := m.(proto.Message)
 	if err = checkScope(v.caller, s.need, v.state, s.method, req); err != nil {
-		s.i.audit(v.caller, s.method, req, "", err)
+		s.i.audit(v.caller, s.method, req, "", "", err)
 	}
 	return err
 }
@@ -150,7 +150,7 @@ func (i *interceptor) enforceRemote(ctx context.Context, conn grpc.ClientConnInt
 		resp, err = send(ctx, req)
 	}
 	if c.Role == RoleOperator && (changes || resultOf(err) == resultDenied) {
-		i.audit(c, method, req, approver, err)
+		i.audit(c, method, req, approver, groupChanges(resp), err)
 	}
 	return resp, err
 }

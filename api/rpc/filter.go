@@ -24,7 +24,7 @@ type view struct {
 }
 
 // filter removes the groups outside the caller's scope from a response. It redacts
-// values that may be secret in all events, and elsewhere for viewers. visible is false
+// values that may be secret in all events, and elsewhere for viewers, who get no quoted output either. visible is false
 // for a message that must not be sent on a stream.
 func (v view) filter(m proto.Message) (_ proto.Message, visible bool, err error) {
 	switch m.(type) {
@@ -48,6 +48,9 @@ func (v view) filter(m proto.Message) (_ proto.Message, visible bool, err error)
 		}
 		err = errors.Join(err, v.redact(part))
 	})
+	if !v.caller.May(Operator) || v.caller.Limited(Operator) {
+		v.hideOutput(m.ProtoReflect(), "")
+	}
 	return m, true, err
 }
 

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/forestall/forestall/internal/spec/specref"
+
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
@@ -189,4 +191,15 @@ func specChanges(s State, spec forestall.GroupSpec) (out []*forestallpb.SpecChan
 		out = append(out, &forestallpb.SpecChange{Field: c.Field, From: c.From, To: c.To, Effect: string(c.Effect)})
 	}
 	return out
+}
+
+// unencrypted names the paths on which a group's traffic is not encrypted.
+func unencrypted(spec forestall.GroupSpec, members []*forestallpb.Resource) (paths []string) {
+	awaitsRestart := slices.ContainsFunc(members, func(r *forestallpb.Resource) bool {
+		return slices.ContainsFunc(r.GetConfig().GetPending(), func(c *forestallpb.PendingChange) bool { return specref.AwaitsCertificate(c.GetField()) })
+	})
+	for _, p := range specref.PlaintextOf(spec, awaitsRestart) {
+		paths = append(paths, p.Path)
+	}
+	return paths
 }

@@ -143,14 +143,14 @@ func isKnownMethod(method string) bool {
 func (i *interceptor) admit(ctx context.Context, method string, req any) (context.Context, rule, bool, error) {
 	c, forwarded, err := i.identify(ctx)
 	if err != nil {
-		i.audit(c, method, nil, "", err)
+		i.audit(c, method, nil, "", "", err)
 		return nil, rule{}, false, fmt.Errorf("%s: %w", method, err)
 	}
 	r, err := authorise(c, method)
 	if err != nil {
 		i.cfg.Log.Warn("an API call was refused", "method", method, "peer", c.From, "reason", err.Error())
 		m, _ := req.(proto.Message)
-		i.audit(c, method, m, "", err)
+		i.audit(c, method, m, "", "", err)
 		return nil, rule{}, false, err
 	}
 	if strings.HasPrefix(method, "/forestall.") { // health checks and reflection stay available

@@ -14,7 +14,7 @@ import (
 type proposalBackend interface {
 	// ProposeGroup returns the spec for a valid request.
 	ProposeGroup(context.Context, discovered.Request) (discovered.Proposal, error)
-	// ResolveSoftware completes a database's spec that does not name its programs. A new group gets
+	// ResolveSoftware completes a database's spec that does not name its programs or its TLS. A new group gets
 	// the installed ones, and an existing group keeps its own.
 	ResolveSoftware(context.Context, forestall.GroupSpec) forestall.GroupSpec
 }

@@ -66,7 +66,7 @@ func runCommand(ctx context.Context, ref drivers.Ref, r record, action string, a
 	// Check the exit status, because Run also returns an error if a successful command leaves a
 	// daemon that keeps its output pipe open.
 	if err := c.Run(); err != nil && (c.ProcessState == nil || !c.ProcessState.Success()) {
-		return "", fmt.Errorf("the %s command failed: %w; output: %q", action, err, strings.TrimSpace(output.String()))
+		return "", fmt.Errorf("the %s command failed: %w; output: %s", action, err, forestall.QuoteOutput(output.String()))
 	}
 	return fmt.Sprintf("ran the %s command in epoch %d", action, ref.Epoch), nil
 }

@@ -149,7 +149,7 @@ func (s *server) receiveBackup(ctx context.Context, donor string, h history, tar
 		return err
 	}
 	defer listener.Close()
-	err = s.requestCopy(ctx, donor, listener.Addr().String(), func() error {
+	err = s.requestCopy(ctx, donor, listener.Addr().String(), func(bool) error {
 		s.ref.Report(10, "waiting for the agent of "+donor)
 		conn, err := s.acceptDonor(ctx, listener, h)
 		if err != nil {

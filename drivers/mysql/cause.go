@@ -52,6 +52,8 @@ const accountRemedy = "make mysql.password_file equal on all nodes; if the accou
 // sourceFault classifies a failed connection to the source by its error number, which may be 0.
 func sourceFault(code int64, err error) error {
 	switch {
+	case errors.Is(err, mysqllogin.ErrUnverified):
+		return drivers.Because(forestall.RepairConfiguration, unverifiedRemedy, err)
 	case slices.Contains(accountErrors, code):
 		return drivers.Because(forestall.RepairConfiguration, accountRemedy, err)
 	case code == mysqllogin.TooManyConnections:

@@ -294,7 +294,7 @@ func isCopyRequest(row mysqllogin.Row) bool {
 }
 
 // requestCopy calls f while the request is visible. address is where the standby receives a MariaDB backup.
-func (s *server) requestCopy(ctx context.Context, donor, address string, f func() error) error {
+func (s *server) requestCopy(ctx context.Context, donor, address string, f func(verified bool) error) error {
 	var c *session
 	if err := within(ctx, remoteTimeout, func(ctx context.Context) (err error) {
 		c, err = s.login(ctx, donor)
@@ -308,7 +308,7 @@ func (s *server) requestCopy(ctx context.Context, donor, address string, f func(
 		defer c.Close()
 		_ = c.Exec(ctx, requestPrefix+literal(address)[1:])
 	}()
-	return f()
+	return f(c.verified)
 }
 
 // serveCopies starts the backups that standbys have requested, and reports whether any request is open.
@@ -351,7 +351,7 @@ func (s *server) clone(ctx context.Context, donor, target string) error {
 	if err != nil {
 		return err
 	}
-	return s.requestCopy(ctx, donor, "", func() error {
+	return s.requestCopy(ctx, donor, "", func(verified bool) error {
 		return s.withTemporary(ctx, func(t *server) error {
 			if err := inOrder(ctx, t.initialize, t.inheritVariables); err != nil {
 				return err
@@ -360,7 +360,14 @@ func (s *server) clone(ctx context.Context, donor, target string) error {
 				return err
 			}
 			number, _ := strconv.Atoi(port)
-			return t.runClone(ctx, "CLONE INSTANCE FROM forestall@?:? IDENTIFIED BY ? DATA DIRECTORY = ?", host, number, s.storedPassword(), target)
+			statement := "CLONE INSTANCE FROM forestall@?:? IDENTIFIED BY ? DATA DIRECTORY = ?"
+			if verified {
+				if err := t.setGlobal(ctx, "clone_ssl_ca", s.caFile()); err != nil {
+					return err
+				}
+				statement += " REQUIRE SSL"
+			}
+			return t.runClone(ctx, statement, host, number, s.storedPassword(), target)
 		})
 	})
 }

@@ -121,7 +121,7 @@ func (s *server) managedOptions() string {
 	case s.r.Adopted == nil:
 		text += optionLine("bind_address", s.ref.Host)
 	}
-	return text + fmt.Sprintf("port = %d\n", s.r.Port)
+	return text + s.optionLines("", s.tlsFiles()) + fmt.Sprintf("port = %d\n", s.r.Port)
 }
 
 // acceptSettings validates mysql.settings with the server program, if they have changed.

@@ -115,6 +115,7 @@ type process struct {
 	inert          atomic.Pointer[inertCheck]
 
 	client         atomic.Pointer[[32]byte] // a digest of what applyClient has set
+	certificate    atomic.Pointer[[32]byte] // a digest of what loadCertificate has loaded
 	clientDatabase atomic.Pointer[string]   // known to exist
 
 	audits   periodic
@@ -202,5 +203,5 @@ func summary(lines []string) string {
 
 func (s *server) logSummary() string {
 	const tail = 4 << 10
-	return summary(s.followLog(tail)())
+	return forestall.QuoteOutput(summary(s.followLog(tail)()))
 }

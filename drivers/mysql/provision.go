@@ -57,7 +57,7 @@ func (s *server) obtainData(ctx context.Context) error {
 			return err
 		}
 		if target := s.adoptionTarget(); target != nil {
-			return s.adopt(ctx, *target)
+			return inOrder(ctx, func(ctx context.Context) error { return s.adopt(ctx, *target) }, s.loadCertificateIfRunning)
 		}
 	}
 	switch {
@@ -93,7 +93,7 @@ func (s *server) prepareNew(ctx context.Context) error {
 	if err != nil {
 		return prereq.Field("mysql.server", err)
 	}
-	if err := s.change(func(r *record) { r.MariaDB = v.mariaDB }); err != nil {
+	if err := s.change(func(r *record) { r.MariaDB, r.Verifies = v.mariaDB, s.usesIssued() && s.adoptionTarget() == nil }); err != nil {
 		return err
 	}
 	return inOrder(ctx, s.checkSync, s.layOut, s.storePassword, s.acceptSettings)

@@ -44,6 +44,9 @@ type record struct {
 	// History is that of the primary: this server, or its source.
 	History history `json:"history,omitzero"`
 	Link    link    `json:"link,omitzero"`
+	// Verifies is true if the server was created with mysql.tls: issued, or has verified a source since. It then
+	// accepts no other source. Until then it does, because a MariaDB primary gets its certificate at a restart.
+	Verifies bool `json:"verifies,omitempty"`
 	// OldestTimeline is the oldest one from which a standby can follow this primary without a new copy.
 	OldestTimeline uint32 `json:"oldest_timeline,omitempty"`
 	// Own holds a standby's own GTIDs that its source has too. Any others are errant.

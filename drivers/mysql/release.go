@@ -41,7 +41,7 @@ func (s *server) release(ctx context.Context) (res drivers.Result, err error) {
 		err = s.stop(ctx)
 	}
 	if err == nil && s.running() != nil {
-		err = s.restoreVariables(ctx)
+		err = inOrder(ctx, s.stopVerifying, s.restoreVariables)
 	}
 	if err != nil {
 		return res, err
@@ -126,6 +126,11 @@ func (s *server) restoreVariables(ctx context.Context) error {
 	}
 	if err := s.ensure(ctx, settings...); err != nil {
 		return err
+	}
+	if ad := s.r.Adopted; ad != nil && ad.Displaced["ssl_cert"] != "" {
+		if err := s.reloadTLS(ctx, []string{"ssl_cert"}); err != nil {
+			s.warn("the server presents its own certificate again only after a restart: %v", err)
+		}
 	}
 	if s.r.Writer && s.isPrimary() {
 		return inOrder(ctx, s.restoreBypass, s.allowWrites)

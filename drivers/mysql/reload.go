@@ -38,7 +38,8 @@ func (d *Driver) Reload(ctx context.Context, ref drivers.Ref) ([]forestall.Pendi
 		return nil, ref.Wrap("reload", err)
 	}
 	pending, err := s.applySettings(ctx)
-	err = cmp.Or(err, s.applyClient(ctx))
+	afterRestart, unloaded := s.loadCertificate(ctx, p)
+	pending, err = append(pending, afterRestart...), cmp.Or(err, unloaded, s.applyClient(ctx))
 	if err := s.noteDrift(ctx, p); err != nil {
 		d.cfg.Log.Debug("cannot compare the settings", "resource", ref.Resource, "err", err)
 	}
@@ -158,6 +159,8 @@ func (s *server) keepUp(ctx context.Context, p *process) error {
 		p.rejected.Store(nil)
 	} else if isAccountError(err) {
 		p.rejected.Store(new(err.Error() + "; " + accountRemedy))
+	} else if errors.Is(err, mysqllogin.ErrUnverified) {
+		p.rejected.Store(new(err.Error() + "; " + unverifiedRemedy))
 	} else if errors.Is(err, forestall.ErrRefused) {
 		p.rejected.Store(new(err.Error()))
 	}

@@ -25,7 +25,8 @@ type link struct {
 	Account  string `json:"account"`
 	Password string `json:"password"` // a digest, which only detects a change
 	TLS      bool   `json:"tls,omitempty"`
-	Delay    int    `json:"delay,omitempty"` // seconds
+	Verified bool   `json:"verified,omitempty"` // against the cluster's CAs
+	Delay    int    `json:"delay,omitempty"`    // seconds
 }
 
 func (l link) acknowledges() bool { return strings.HasPrefix(l.Account, memberPrefix) }
@@ -226,8 +227,9 @@ func (s *server) connect(ctx context.Context, want link, h history, keep bool) e
 	if err != nil {
 		return err
 	}
+	wasVerified := s.r.Link.Verified
 	if err := s.change(func(r *record) {
-		if r.History != h {
+		if r.Verifies = want.Verified; r.History != h {
 			r.Floor, r.Compared = 0, markOfPromotion(st, h, r.Shared)
 		}
 		r.Link, r.History, r.Writer, r.Fenced, r.OwnsPersisted = want, h, false, false, false
@@ -239,7 +241,7 @@ func (s *server) connect(ctx context.Context, want link, h history, keep bool) e
 		return err
 	}
 	if err = cmp.Or(s.setRelayFlush(ctx, true), s.takeSkipped(ctx)); err == nil && !unchanged {
-		err = s.changeSource(ctx, want, keepsLog)
+		err = s.changeSource(ctx, want, keepsLog, wasVerified)
 	}
 	if err == nil && want.acknowledges() {
 		if err = s.ensure(ctx, setting{"rpl_semi_sync_replica_enabled", "ON"}); err == nil && keepsLog {
@@ -295,7 +297,7 @@ func (s *server) raiseFloor(st status, h history) error {
 	})
 }
 
-func (s *server) changeSource(ctx context.Context, l link, onlyReceiver bool) error {
+func (s *server) changeSource(ctx context.Context, l link, onlyReceiver, wasVerified bool) error {
 	host, port, err := net.SplitHostPort(l.Source)
 	if err != nil {
 		return err
@@ -305,9 +307,19 @@ func (s *server) changeSource(ctx context.Context, l link, onlyReceiver bool) er
 		return err
 	}
 	options := "SOURCE_HOST = ?, SOURCE_PORT = ?, SOURCE_USER = ?, SOURCE_PASSWORD = ?, SOURCE_SSL = ?, SOURCE_CONNECT_RETRY = 1, SOURCE_HEARTBEAT_PERIOD = 1"
+	switch { // otherwise an adopted replica keeps its own options
+	case l.Verified:
+		options += ", SOURCE_SSL_VERIFY_SERVER_CERT = 1, SOURCE_SSL_CA = ?"
+	case wasVerified:
+		options += ", SOURCE_SSL_VERIFY_SERVER_CERT = 0, SOURCE_SSL_CA = ''"
+	}
 	if !onlyReceiver {
 		options += fmt.Sprintf(", SOURCE_DELAY = %d, ", l.Delay) + s.dialect("SOURCE_AUTO_POSITION = 1, SOURCE_RETRY_COUNT = 0, GET_SOURCE_PUBLIC_KEY = 1", "SOURCE_USE_GTID = slave_pos")
 	}
 	statement := s.dialect("CHANGE REPLICATION SOURCE TO "+options, "CHANGE MASTER TO "+strings.ReplaceAll(options, "SOURCE_", "MASTER_"))
-	return s.exec(ctx, statement, host, number, l.Account, replicationPassword(s.storedPassword()), l.TLS)
+	args := []any{host, number, l.Account, replicationPassword(s.storedPassword()), l.TLS}
+	if l.Verified {
+		args = append(args, s.caFile())
+	}
+	return s.exec(ctx, statement, args...)
 }

@@ -29,6 +29,8 @@ var errNotRunning = errors.New("the server is not running")
 type session struct {
 	*mysqllogin.Conn
 	raw net.Conn
+	// verified is true if the server is remote, and has proven its address with an issued certificate.
+	verified bool
 }
 
 func (p *process) takeIdle() *session {
@@ -60,16 +62,27 @@ func (s *server) storedPassword() string {
 
 // login opens a session on this or another server.
 func (s *server) login(ctx context.Context, address string) (*session, error) {
+	if !s.usesIssued() || filepath.IsAbs(address) {
+		return s.loginTrusting(ctx, address, "")
+	}
+	c, err := s.loginTrusting(ctx, address, s.caFile())
+	if errors.Is(err, mysqllogin.ErrUnverified) && !s.r.Verifies {
+		return s.loginTrusting(ctx, address, "")
+	}
+	return c, err
+}
+
+func (s *server) loginTrusting(ctx context.Context, address, caFile string) (*session, error) {
 	passwords, err := s.passwords()
-	c := new(session)
+	c := &session{verified: caFile != ""}
 	dial := func(ctx context.Context, network, address string) (_ net.Conn, err error) {
 		c.raw, err = new(net.Dialer).DialContext(ctx, network, address)
 		return c.raw, err
 	}
 	for _, password := range passwords {
-		c.Conn, err = mysqllogin.Open(ctx, mysqllogin.Login{Address: address, User: mysqllogin.User, Password: password, Dial: dial})
+		c.Conn, err = mysqllogin.Open(ctx, mysqllogin.Login{Address: address, User: mysqllogin.User, Password: password, CAFile: caFile, Dial: dial})
 		if mysqllogin.Code(err) == mysqllogin.TooManyConnections && !filepath.IsAbs(address) {
-			if conn, refused := loginReserved(ctx, mysqllogin.Login{Address: address, User: replicaAccount, Password: replicationPassword(password), Dial: dial}); refused == nil {
+			if conn, refused := loginReserved(ctx, mysqllogin.Login{Address: address, User: replicaAccount, Password: replicationPassword(password), CAFile: caFile, Dial: dial}); refused == nil {
 				c.Conn, err = conn, nil
 			}
 		}

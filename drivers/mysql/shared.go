@@ -54,7 +54,7 @@ var (
 )
 
 func isShared(name, value string) bool {
-	return variableName.MatchString(name) && !forestall.ManagedMySQLOption(name) && !hostVariable.MatchString(name) && (!filepath.IsAbs(value) || sharedPath.MatchString(name))
+	return variableName.MatchString(name) && !forestall.ManagedMySQLOption(name) && !hostVariable.MatchString(name) && (!filepath.IsAbs(value) || sharedPath.MatchString(name) && !isIssuedFile(value))
 }
 
 // inheritable returns the primary's values that apply to this server.
@@ -78,7 +78,7 @@ func (s *server) lacksFile(name, value string) bool {
 }
 
 func (s *server) inSpec(variable string) bool {
-	return slices.ContainsFunc(slices.Collect(maps.Keys(s.r.Accepted)), func(option string) bool { return variableOf(option) == variable })
+	return s.tlsFiles()[variable] != "" || slices.ContainsFunc(slices.Collect(maps.Keys(s.r.Accepted)), func(option string) bool { return variableOf(option) == variable })
 }
 
 // variableOf returns the variable that an option sets.

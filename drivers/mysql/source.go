@@ -94,7 +94,7 @@ func (s *server) querySource(ctx context.Context, address string) (src source, _
 			return err
 		}
 		encryption, err := c.Values(ctx, "SHOW SESSION STATUS LIKE 'Ssl_cipher'")
-		src.link.TLS, src.registered = encryption["ssl_cipher"] != "", row
+		src.link.TLS, src.link.Verified, src.registered = encryption["ssl_cipher"] != "", c.verified, row
 		return cmp.Or(err, json.Unmarshal([]byte(row["state"]), &src.published))
 	})
 	if err != nil {

@@ -94,7 +94,7 @@ func (s *server) launch(ctx context.Context, options string, args []string) erro
 	_, err := s.awaitLogin(ctx)
 	if errors.Is(err, errExited) {
 		lines := logged()
-		return exitCause(strings.Join(lines, "\n"), fmt.Errorf("%w; server log: %s", errExited, summary(lines)))
+		return exitCause(strings.Join(lines, "\n"), fmt.Errorf("%w; server log: %s", errExited, forestall.QuoteOutput(summary(lines))))
 	}
 	return err
 }
@@ -108,6 +108,9 @@ func (s *server) prepareStart(ctx context.Context) (err error) {
 		if port, err = owned.FreePort(s.ref, s.wantedPort(), s.r.Port); err != nil {
 			return err
 		}
+	}
+	if _, err := s.installCertificate(); err != nil {
+		return err
 	}
 	s.awaitExitFlush(ctx)
 	if err := s.change(func(r *record) {

@@ -27,7 +27,7 @@ func agentRules(spec *forestall.PostgresSpec, a owned.Account, operator string) 
 		return "", "", err
 	}
 	host := "hostssl"
-	if spec.SSLMode == "disable" || spec.SSLMode == "prefer" && spec.TLS == "" && !requiresTLS(parseHBA(operator)) {
+	if spec.SSLMode == "disable" || spec.SSLMode == "prefer" && spec.TLS != forestall.TLSIssued && !requiresTLS(parseHBA(operator)) {
 		host = "host"
 	}
 	hba = fmt.Sprintf("local all %[1]s peer map=forestall\nlocal replication %[1]s peer map=forestall\n%[2]s replication %[1]s all scram-sha-256\n%[2]s all %[1]s all scram-sha-256\n", spec.User, host)

@@ -108,6 +108,9 @@ func (s *server) settings(m mode) (string, error) {
 		ssl := sslOptions(s.ref)
 		if m.released && spec.TLS == forestall.TLSIssued { // the certificate will expire, so the password authenticates the source instead
 			ssl = conninfo("sslmode", "require", "channel_binding", "require")
+			if s.r.InheritsRules || s.r.Adopted != nil { // an adopted source returns to its own settings, which may have no TLS
+				ssl = conninfo("sslmode", "prefer")
+			}
 		}
 		set("primary_slot_name", slotName(s.ref.Resource))
 		set("primary_conninfo", conninfo("host", host, "port", strconv.Itoa(int(port)), "user", spec.User, "dbname", database, "application_name", string(s.ref.Resource),

@@ -88,7 +88,7 @@ func (s *server) runVetoCommand(ctx context.Context, words []string) string {
 	}
 	output := strings.TrimSpace(string(out))
 	output = output[strings.LastIndexByte(output, '\n')+1:]
-	return fmt.Sprintf("veto command %s objected (%v): %s", args[0], err, output[:min(len(output), 200)])
+	return fmt.Sprintf("veto command %s objected (%v): %s", args[0], err, forestall.QuoteOutput(output[:min(len(output), 200)]))
 }
 
 // prepareTimeout limits the configuration check before a planned stop, which may never finish on a

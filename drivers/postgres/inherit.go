@@ -145,7 +145,7 @@ func (s *server) checkHost(ctx context.Context, data string, values map[string]s
 		for _, name := range tlsFileSettings {
 			needed[name] = values[name]
 		}
-		if s.ref.Spec.Postgres.TLS != "" {
+		if s.ref.Spec.Postgres.TLS == forestall.TLSIssued {
 			delete(needed, "ssl_cert_file")
 			delete(needed, "ssl_key_file")
 		}

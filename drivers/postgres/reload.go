@@ -181,7 +181,7 @@ func reloadInputs(spec *forestall.PostgresSpec, p resourceDir, server procset.Pr
 			stamps = append(stamps, fileStamp(p.inData(file)))
 		}
 	}
-	return fmt.Sprintln(server.PID, server.Start, userConfigOf(spec).digest(), spec.SSLMode, int64(spec.MaxSlotWAL), stamps)
+	return fmt.Sprintln(server.PID, server.Start, userConfigOf(spec).digest(), spec.SSLMode, spec.TLS, int64(spec.MaxSlotWAL), stamps)
 }
 
 // applyConfig writes and validates the configuration, and has the server load it. If

@@ -208,7 +208,7 @@ func (j backupRecovery) replay(ctx context.Context, args []string, signalFile, u
 	case strings.Contains(log, "before configured recovery target was reached"):
 		return "", j.unreachable(lastCommit(log))
 	case !reached || !errors.Is(err, io.EOF):
-		return "", fmt.Errorf("the recovery of backup %s failed: %s", j.backup.Label, errorSummary(log))
+		return "", fmt.Errorf("the recovery of backup %s failed: %s", j.backup.Label, forestall.QuoteOutput(errorSummary(log)))
 	}
 	return log, stopping
 }

@@ -244,7 +244,7 @@ var logPrefix = regexp.MustCompile(`^\d{4}-[\d :.-]+\S+ \[\d+\] `)
 func (p resourceDir) logSummary() string {
 	lines := p.LastLines()
 	if len(lines) == 0 {
-		return "none"
+		return "[empty]"
 	}
-	return errorSummary(strings.Join(lines, "\n"))
+	return forestall.QuoteOutput(errorSummary(strings.Join(lines, "\n")))
 }

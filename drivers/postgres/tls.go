@@ -2,9 +2,18 @@ package postgres
 
 import (
 	"bytes"
-	"fmt"
+	"cmp"
+	"context"
+	"encoding/pem"
+	"net"
 	"os"
 	"path/filepath"
+	"slices"
+
+	"github.com/jackc/pgx/v5/pgproto3"
+
+	"github.com/forestall/forestall/drivers/internal/issued"
+	"github.com/forestall/forestall/drivers/internal/prereq"
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
@@ -12,9 +21,7 @@ import (
 	"github.com/forestall/forestall/internal/net/tlsx"
 )
 
-// issuedPair is the name of the file that holds the server's copy of the node's certificate
-// and key.
-const issuedPair = "server.pem"
+const issuedPair = issued.PairFile
 
 // workload returns the directory of the node's workload certificate. It is in the agent's data
 // directory, two levels above the resource's directory. p may be a temporary copy inside the latter.
@@ -23,7 +30,7 @@ func (p resourceDir) workload() tlsx.Workload {
 	if p.Place == parent.Drill() || p == parent.stage() {
 		return parent.workload()
 	}
-	return tlsx.WorkloadIn(filepath.Dir(parent.String()))
+	return issued.WorkloadOf(p.Place)
 }
 
 // sslOptions returns the connection options for replicating from another node.
@@ -39,13 +46,42 @@ func installCertificate(spec *forestall.PostgresSpec, p resourceDir, a owned.Acc
 	if spec.TLS != forestall.TLSIssued {
 		return nil
 	}
-	installed, missing := readInside(p.Run(), issuedPair)
-	switch pair, err := os.ReadFile(p.workload().PairFile()); {
-	case err != nil && missing != nil:
-		return fmt.Errorf("postgres.tls: the agent has not received its workload certificate yet; see its log: %w", err)
-	case err != nil || bytes.Equal(pair, installed):
-		return nil
-	default:
-		return a.Write(p.Run(), issuedPair, pair)
+	_, err := issued.Install(p.workload(), p.Run(), a)
+	return prereq.Field("postgres.tls", err)
+}
+
+// snakeOil is the self-signed certificate with which Debian's servers start.
+const snakeOil = "/etc/ssl/certs/ssl-cert-snakeoil.pem"
+
+// CheckIssuedTLS returns why a new group on this node cannot get postgres.tls: issued by default.
+func (*Driver) CheckIssuedTLS(ctx context.Context, node forestall.NodeID, host string, spec forestall.GroupSpec) error {
+	if err := issued.CheckProgram(filepath.Join(spec.Postgres.BinDir, "postgres")); err != nil {
+		return err
 	}
+	for _, target := range append(slices.Clip(spec.Postgres.AdoptReplicas), *cmp.Or(spec.Postgres.Adopt, new(forestall.AdoptSpec))) {
+		if target.Node != node {
+			continue
+		}
+		served, err := issued.Served(ctx, host, target.Port, requestTLS)
+		if err != nil {
+			return err
+		}
+		text, _ := os.ReadFile(snakeOil)
+		if block, _ := pem.Decode(text); served != nil && (block == nil || !bytes.Equal(block.Bytes, served.Raw)) {
+			return issued.ErrOwnCertificate
+		}
+	}
+	return nil
+}
+
+func requestTLS(conn net.Conn) (bool, error) {
+	request, err := new(pgproto3.SSLRequest).Encode(nil)
+	response := make([]byte, 1)
+	if err == nil {
+		_, err = conn.Write(request)
+	}
+	if err == nil {
+		_, err = conn.Read(response)
+	}
+	return response[0] == 'S', err
 }

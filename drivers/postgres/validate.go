@@ -100,9 +100,9 @@ func (s *server) validateConfigIn(ctx context.Context, scratch resourceDir, a ow
 	case strings.Contains(log, `required WAL directory "pg_wal" does not exist`):
 		return nil
 	case ctx.Err() == nil && (!startRejected.MatchString(log) || strings.Contains(log, "No space left on device")):
-		return fmt.Errorf("validate the configuration: %w: %s", err, errorSummary(log))
+		return fmt.Errorf("validate the configuration: %w: %s", err, forestall.QuoteOutput(errorSummary(log)))
 	default:
-		return invalid(errors.New(errorSummary(log)))
+		return invalid(errors.New(forestall.QuoteOutput(errorSummary(log))))
 	}
 }
 

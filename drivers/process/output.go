@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/owned"
 )
@@ -79,7 +80,7 @@ func lastOutput(ref drivers.Ref, r record) string {
 		n, _ := f.ReadAt(b, size-int64(len(b))) // quote whatever was read
 		_ = f.Close()
 		if text := excerpt(string(b[:n])); text != "" {
-			parts = append(parts, fmt.Sprintf("%s: %q", streams[i], text))
+			parts = append(parts, streams[i]+": "+forestall.QuoteOutput(text))
 		}
 	}
 	return cmp.Or(strings.Join(parts, "; "), "no output on stdout or stderr")

@@ -15,6 +15,7 @@ import (
 	"github.com/forestall/forestall/drivers/internal/standalone"
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/host/procset"
+	"github.com/forestall/forestall/internal/spec/specref"
 )
 
 // environmentFile holds the environment of a released instance, including that of process.env_file.
@@ -94,7 +95,7 @@ func (d *Driver) handOver(ctx context.Context, ref drivers.Ref, r record) (strin
 		if line, err := serveCommand(ref, service.Address); err == nil && standalone.Obstacle(ref.Dir) == "" {
 			service.Settings = append(service.Settings, "ExecStartPost=-"+line, "TimeoutStartSec=infinity")
 		} else {
-			note = fmt.Sprintf("; after each start, you must send it %s %s", cmp.Or(spec.Serve.Method, http.MethodGet), spec.Serve.Path)
+			note = fmt.Sprintf("; after each start, you must send it %s %s", cmp.Or(spec.Serve.Method, http.MethodGet), specref.WithoutQuery(spec.Serve.Path))
 		}
 	}
 	message, err := standalone.HandOver(ctx, service)

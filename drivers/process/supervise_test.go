@@ -60,7 +60,7 @@ func TestStartErrorQuotesOutputAndNamesLimits(t *testing.T) {
 	ref := shell(t, d, `echo insufficient memory; echo Exception >&2; for i in 1 2 3 4 5 6; do printf '\tat frame\n' >&2; done; exit 1`)
 	ref.Spec.Process.Limits = forestall.Limits{Memory: 1 << 40, OpenFiles: 64}
 	_, err := d.Provision(t.Context(), ref)
-	wantError(t, err, "status 1", `stdout: "insufficient memory"`, `stderr: "Exception"`, "process.limits.memory is 1TiB (RLIMIT_DATA", "open_files is 64")
+	wantError(t, err, "status 1", "stdout: ⟦insufficient memory⟧", "stderr: ⟦Exception⟧", "process.limits.memory is 1TiB (RLIMIT_DATA", "open_files is 64")
 	ref.Spec.Process.Command = []string{"/bin/false"}
 	_, err = d.Provision(t.Context(), ref)
 	wantError(t, err, "no output")
@@ -74,7 +74,7 @@ func TestInstanceRunsAsOSUser(t *testing.T) {
 	d := driver()
 	ref := shell(t, d, `mkdir -p sub; echo x >>${data}/sub/file && echo $(id -u) $(id -G) $USER $HOME >>/dev/stdout; cat ../process.json >/dev/null; exit 1`)
 	_, err = d.Provision(t.Context(), ref)
-	wantError(t, err, `stdout: "0 `)
+	wantError(t, err, "stdout: ⟦0 ")
 	ref.Spec.Process.OSUser = "nobody"
 	_, err = d.Provision(t.Context(), ref)
 	wantError(t, err, "process.os_user", "chmod")
@@ -83,7 +83,7 @@ func TestInstanceRunsAsOSUser(t *testing.T) {
 	}
 	for _, start := range []func(context.Context, drivers.Ref) (drivers.Result, error){d.Provision, d.Drill} {
 		_, err = start(t.Context(), ref)
-		wantError(t, err, fmt.Sprintf(`stdout: "%s %s nobody %s"`, nobody.Uid, nobody.Gid, nobody.HomeDir), "process.json: Permission denied")
+		wantError(t, err, fmt.Sprintf("stdout: ⟦%s %s nobody %s⟧", nobody.Uid, nobody.Gid, nobody.HomeDir), "process.json: Permission denied")
 	}
 	ref.Spec.Process.OSUser = "no-such-user"
 	wantError(t, d.Check(ref.Spec), "process.os_user")

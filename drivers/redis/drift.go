@@ -34,6 +34,8 @@ type drift struct{ run, report string }
 var (
 	// driverSetting matches the settings that the driver changes on a running server.
 	driverSetting = lazyregexp.New(`^(min-replicas-to-write|master(auth|user)|primary(auth|user)|replicaof|requirepass)$`)
+	// replicationTLSSetting matches those that it changes for redis.replication_tls.
+	replicationTLSSetting = lazyregexp.New(`^(tls-(port|replication|auth-clients|(cert|key|ca-cert)-file)|replica-announce-port)$`)
 	// formerNames turns an alias into the setting's present name. CONFIG GET lists both.
 	formerNames = strings.NewReplacer("slave", "replica", "ziplist", "listpack", "lua-time-limit", "busy-reply-threshold")
 )
@@ -67,7 +69,7 @@ func (d *Driver) noteDrift(ctx context.Context, ref drivers.Ref, p resourceDir) 
 		next.Spec[formerNames.Replace(name)] = shortHash(value)
 	}
 	for name, value := range asMap(reply) {
-		if name = formerNames.Replace(name); !driverSetting.MatchString(name) {
+		if name = formerNames.Replace(name); !driverSetting.MatchString(name) && (ref.Spec.Redis.TLS != nil || !replicationTLSSetting.MatchString(name)) {
 			next.Values[name] = shortHash(asText(value))
 		}
 	}

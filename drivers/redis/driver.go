@@ -49,6 +49,7 @@ type Driver struct {
 	tails    sync.Map // resource directory to measuredTail
 	syncs    sync.Map // resource directory to syncAttempts
 	drifts   sync.Map // resource directory to drift
+	pointing sync.Map // resource directory to the last error of repoint
 
 	testWrites sync.Map // resource directory to *background.Check
 }
@@ -161,6 +162,9 @@ func (d *Driver) provision(ctx context.Context, ref drivers.Ref, r *record) (sta
 		return state{}, err
 	}
 	defer c.Close()
+	if err := applyReplicationTLS(ctx, ref, *r, c); err != nil {
+		return state{}, drivers.Because(forestall.RepairConfiguration, "", err)
+	}
 	if ref.Source != "" {
 		if err := d.join(ctx, ref, p, r, c); err != nil {
 			return state{}, err
@@ -203,6 +207,9 @@ func (d *Driver) makePrimary(ctx context.Context, ref drivers.Ref, r record) (dr
 		return drivers.Result{Address: r.Address(ref.Host)}, err
 	}
 	defer c.Close()
+	if replicatesOverTLS(ref) {
+		_ = applyReplicationTLS(ctx, ref, r, c) // it must not prevent a promotion, and Reload reports it
+	}
 	s, err := d.promote(ctx, ref, p, &r, c)
 	res := drivers.Result{Address: r.Address(ref.Host), Position: s.position()}
 	if errors.Is(err, drivers.ErrOutdated) && !res.Position.Known() {
@@ -404,7 +411,7 @@ func (d *Driver) Restart(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 	err = d.start(ctx, ref, p, &r, false)
 	res := drivers.Result{Address: r.Address(ref.Host), Message: "running as a replica"}
 	if err == nil {
-		res.Position, err = d.resume(ctx, ref, p, r)
+		res.Position, err = d.resume(ctx, ref, p, &r)
 	}
 	return res, ref.Wrap("restart", err)
 }
@@ -676,7 +683,7 @@ func (d *Driver) checkReadiness(ctx context.Context, ref drivers.Ref, p resource
 		o.Data.Role = forestall.RoleWriter
 		o.Data.Unfenceable = missingWriteBlock(p, r)
 	} else if s.linked {
-		o.Data.Source, o.Data.LagBytes = s.source, l.lag
+		o.Data.Source, o.Data.LagBytes = r.sourceIn(s), l.lag
 	}
 	var why string
 	switch {

@@ -64,6 +64,9 @@ func (d *Driver) checkLink(ctx context.Context, ref drivers.Ref, p resourceDir, 
 		_, _ = from.conn.Do(remote, "PUBLISH", "__forestall__:sync", "")
 	}
 	l.fault = d.checkSyncRestarts(remote, p, from, s)
+	if stored, _ := d.pointing.Load(p.String()); stored != nil && !s.linked {
+		l.fault = stored.(error)
+	}
 	return l, err
 }
 
@@ -142,7 +145,7 @@ func (l link) unready(ref drivers.Ref, r record, s state) string {
 		return "not replicating: " + withRemedy(l.fault)
 	case s.syncing || s.loading:
 		return "full synchronization in progress from " + r.Source
-	case !s.linked || s.source != r.Source:
+	case !s.linked || r.sourceIn(s) != r.Source:
 		return fmt.Sprintf("not replicating from %s: %s", r.Source, dirOf(ref.Dir).logSummary())
 	case !s.streamed:
 		return "waiting for " + r.Source + " to start streaming"

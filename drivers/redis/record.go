@@ -33,6 +33,8 @@ type record struct {
 	Writer bool   `json:"writer,omitempty"`
 	Fenced bool   `json:"fenced,omitempty"`
 	Source string `json:"source,omitempty"` // address that the server replicates from
+	// Via is the address of the source's TLS port, with redis.replication_tls.
+	Via string `json:"via,omitempty"`
 	// Final is the position at which a primary shut down gracefully. It is stored because
 	// Redis resets its offset at a restart.
 	Final forestall.Position `json:"final,omitzero"`

@@ -48,8 +48,16 @@ func (d *Driver) release(ctx context.Context, ref drivers.Ref, p resourceDir, r 
 		}
 		linked, _ = releaseLogin(ctx, ref, p) // a stopped or unresponsive server must not block a release
 	}
+	plain := ""
+	if replicatesOverTLS(ref) && !r.adoptionPending() && r.Source != "" {
+		plain = "; its replication is no longer encrypted"
+	}
+	if replicatesOverTLS(ref) && releaseTLS(ctx, ref, p, r) != nil && plain != "" {
+		plain += ", and resumes at its next start"
+	}
 	if r.Adopted != nil {
-		return d.releaseAdopted(ctx, ref, p, r)
+		message, err := d.releaseAdopted(ctx, ref, p, r)
+		return message + plain, err
 	}
 	if adoptionRefused(ref, r) {
 		return "the server was not changed", errors.Join(removeScratch(ctx, resourceDir{p.Drill()}), stateFile.Remove(p.Place))
@@ -69,13 +77,14 @@ func (d *Driver) release(ctx context.Context, ref drivers.Ref, p resourceDir, r 
 		return "", err
 	}
 	defer d.forget(ref, p) // status checks would connect again while the state file exists
-	return message + note, durable.Remove(p.At(string(stateFile)))
+	return message + note + plain, durable.Remove(p.At(string(stateFile)))
 }
 
 // forget drops what the driver holds for a released server, including its own connection.
 func (d *Driver) forget(ref drivers.Ref, p resourceDir) {
 	d.reloads.Delete(ref.Dir)
 	d.drifts.Delete(p.String())
+	d.pointing.Delete(p.String())
 	closeReserve(p)
 }
 

@@ -104,8 +104,9 @@ func (d *Driver) Reload(ctx context.Context, ref drivers.Ref) ([]forestall.Pendi
 	}
 	fillReserve(ctx, ref, p)
 	noteStaleLog(ctx, ref, p, &r)
+	unencrypted := reloadReplicationTLS(ctx, ref, p, r)
 	if r.Source != "" {
-		d.reconnect(ctx, ref, p, r)
+		d.reconnect(ctx, ref, p, &r)
 	}
 	for name, value := range spec.Settings {
 		if err := checkSetting(name, value); err != nil {
@@ -148,7 +149,7 @@ func (d *Driver) Reload(ctx context.Context, ref drivers.Ref) ([]forestall.Pendi
 	if spec.Port != 0 && spec.Port != r.Port {
 		pending = append(pending, change("redis.port", r.Port, spec.Port))
 	}
-	return pending, nil
+	return pending, unencrypted
 }
 
 func change(field string, from, to any) forestall.PendingChange {

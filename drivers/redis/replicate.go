@@ -136,7 +136,7 @@ func (d *Driver) join(ctx context.Context, ref drivers.Ref, p resourceDir, r *re
 	if err := from.admit(ctx, ref, c); err != nil {
 		return err
 	}
-	return follow(ctx, c, ref.Source)
+	return from.point(ctx, ref, r, c)
 }
 
 // readmit admits a replica if that loses none of its data. Otherwise it has to rejoin.
@@ -153,7 +153,7 @@ func (u upstream) readmit(ctx context.Context, ref drivers.Ref, c *resp.Conn, s 
 
 // resume points a restarted replica at its source and returns its position. If the source is not
 // available, a later status check admits the replica.
-func (d *Driver) resume(ctx context.Context, ref drivers.Ref, p resourceDir, r record) (forestall.Position, error) {
+func (d *Driver) resume(ctx context.Context, ref drivers.Ref, p resourceDir, r *record) (forestall.Position, error) {
 	c, err := connectLocal(ctx, ref, p)
 	if err != nil {
 		return forestall.Position{}, err
@@ -168,15 +168,24 @@ func (d *Driver) resume(ctx context.Context, ref drivers.Ref, p resourceDir, r r
 			return forestall.Position{}, err
 		}
 	}
-	link, err := d.checkLink(ctx, ref, p, r, c, s, 2*queryTimeout)
-	if err == nil && r.Source != "" {
-		err = follow(ctx, c, r.Source)
+	link, err := d.checkLink(ctx, ref, p, *r, c, s, 2*queryTimeout)
+	switch {
+	case err != nil || r.Source == "":
+	case replicatesOverTLS(ref):
+		remote, cancel := context.WithTimeout(ctx, 2*queryTimeout)
+		defer cancel()
+		d.notePointing(p, repoint(remote, ref, r, c, s)) // a reload repeats it
+	default:
+		if err = r.change(p, func(r *record) { r.Via = "" }); err == nil {
+			err = follow(ctx, c, r.Source)
+		}
 	}
 	return link.position, err
 }
 
-// reconnect admits a replica whose source is too distant to be queried within a status check.
-func (d *Driver) reconnect(ctx context.Context, ref drivers.Ref, p resourceDir, r record) {
+// reconnect admits a replica whose source is too distant to be queried within a status check, and keeps it
+// pointed at the right port.
+func (d *Driver) reconnect(ctx context.Context, ref drivers.Ref, p resourceDir, r *record) {
 	ctx, cancel := context.WithTimeout(ctx, 5*queryTimeout)
 	defer cancel()
 	c, err := connectLocal(ctx, ref, p)
@@ -184,10 +193,18 @@ func (d *Driver) reconnect(ctx context.Context, ref drivers.Ref, p resourceDir, 
 		return
 	}
 	defer c.Close()
-	if s, err := queryState(ctx, c); err == nil && !s.writer && (!s.linked || s.login == adminUser) {
-		_, _ = d.checkLink(ctx, ref, p, r, c, s, 2*queryTimeout) // Monitor reports the result
+	s, err := queryState(ctx, c)
+	if err != nil || s.writer {
+		return
+	}
+	d.notePointing(p, repoint(ctx, ref, r, c, s))
+	if !s.linked || s.login == adminUser {
+		_, _ = d.checkLink(ctx, ref, p, *r, c, s, 2*queryTimeout) // Monitor reports the result
 	}
 }
+
+// notePointing keeps the result of repoint for status checks.
+func (d *Driver) notePointing(p resourceDir, err error) { d.pointing.Store(p.String(), err) }
 
 // releaseLogin lets a released replica reconnect after a restart of its source.
 func releaseLogin(ctx context.Context, ref drivers.Ref, p resourceDir) (linked bool, _ error) {

@@ -346,10 +346,10 @@ func (d *Driver) launch(ctx context.Context, ref drivers.Ref, p resourceDir, a o
 func (p resourceDir) logSummary() string {
 	lines := p.LastLines()
 	if len(lines) == 0 {
-		return "none"
+		return "[empty]"
 	}
 	// Redis quotes an invalid line of its configuration, which may hold a password hash.
-	return passwordHash.ReplaceAllString(strings.Join(lines[max(0, len(lines)-3):], "; "), "#...")
+	return forestall.QuoteOutput(passwordHash.ReplaceAllString(strings.Join(lines[max(0, len(lines)-3):], "; "), "#..."))
 }
 
 // dialLocal connects to the local server through its socket. An adopted server has

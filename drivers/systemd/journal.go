@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/host/command"
 )
@@ -124,5 +125,5 @@ func journalTail(ctx context.Context, unit string) string {
 	if err := c.Run(); err != nil {
 		return "see journalctl --unit " + unit
 	}
-	return fmt.Sprintf("%q", strings.ReplaceAll(strings.TrimSpace(out.String()), "\n", " | "))
+	return forestall.QuoteOutput(out.String())
 }

@@ -51,7 +51,9 @@ func work(ctx context.Context, t probes.Target) (probes.Answer, error) {
 	cmd.Stdout, cmd.Stderr = &out, &errs
 	err = cmd.Run()
 	status, metrics := parseOutput(out.String())
-	status = cmp.Or(status, probes.Line(errs.String()))
+	if line := probes.Line(errs.String()); status == "" && line != "" { // only the status line is meant to be shown
+		status = forestall.QuoteOutput(line)
+	}
 	a := probes.Answer{Reason: status, Value: metrics.value}
 	exit, ended := errors.AsType[*exec.ExitError](err)
 	switch {

@@ -24,7 +24,7 @@ func TestExitStatusFollowsNagiosConvention(t *testing.T) {
 		"ok":            {"echo 'DISK OK - 3 GiB free|free=3;1;0'; echo more", probes.Pass, "DISK OK - 3 GiB free"},
 		"stderr":        {"echo deprecated >&2; echo 'DISK OK'", probes.Pass, "DISK OK"},
 		"warning":       {"echo 'nearly full'; exit 1", probes.Pass, "warning: nearly full"},
-		"critical":      {"echo 'full' >&2; exit 2", probes.Fail, "full"},
+		"critical":      {"echo 'full' >&2; exit 2", probes.Fail, "⟦full⟧"},
 		"unknown":       {"echo 'no such disk'; exit 3", probes.Inconclusive, "exit status 3: no such disk"},
 		"anything else": {"exit 77", probes.Inconclusive, "exit status 77: no output"},
 		"a signal":      {"kill -9 $$", probes.Inconclusive, "signal: killed: no output"},

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	health "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	"github.com/forestall/forestall/api/forestall"
@@ -29,6 +30,13 @@ func work(ctx context.Context, t probes.Target) (a probes.Answer, err error) {
 	secure, err := probes.TLS(t, t.Spec.Options["tls"], &a.Ends)
 	if err != nil {
 		return a, err
+	}
+	authorization, err := probes.Authorization(t)
+	if err != nil {
+		return a, err
+	}
+	if authorization != "" {
+		ctx = metadata.AppendToOutgoingContext(ctx, "authorization", authorization)
 	}
 	creds := insecure.NewCredentials()
 	if secure != nil {
@@ -50,8 +58,10 @@ func work(ctx context.Context, t probes.Target) (a probes.Answer, err error) {
 		return a, probes.Unclear(errors.New("the server does not implement the gRPC health protocol"))
 	case s.Code() == codes.NotFound:
 		return a, fmt.Errorf("the server has no service %q", service)
-	case err != nil:
+	case s.Code() == codes.Unavailable, s.Code() == codes.DeadlineExceeded, s.Code() == codes.Canceled: // usually the library's own message
 		return a, probes.Failed(failureOf(s.Code()), fmt.Errorf("%v: %s", s.Code(), probes.Line(s.Message())))
+	case err != nil:
+		return a, probes.Failed(failureOf(s.Code()), fmt.Errorf("%v: %s", s.Code(), forestall.QuoteOutput(probes.Line(s.Message()))))
 	case r.GetStatus() != health.HealthCheckResponse_SERVING:
 		return a, fmt.Errorf("service %q is %s", service, r.GetStatus())
 	}

@@ -49,7 +49,11 @@ func work(ctx context.Context, t probes.Target) (probes.Answer, error) {
 	if ip, err := netip.ParseAddr(host); err == nil && ip.Is6() {
 		host = "[" + host + "]"
 	}
-	a, summary, err := request(ctx, t.Endpoint(), host, check, secure)
+	authorization, err := probes.Authorization(t)
+	if err != nil {
+		return out, err
+	}
+	a, summary, err := request(ctx, t.Endpoint(), sender{host, authorization}, check, secure)
 	out.Reason, out.Value = summary, a.value
 	return out, err
 }
@@ -58,7 +62,7 @@ func work(ctx context.Context, t probes.Target) (probes.Answer, error) {
 // response, or an error if the response does not match c. The defaults are GET, any 2xx
 // status and a timeout of 1 s. Check is safe for concurrent use.
 func Check(ctx context.Context, address string, c forestall.HTTPCheck) (string, error) {
-	_, summary, err := request(ctx, address, "", c, nil)
+	_, summary, err := request(ctx, address, sender{}, c, nil)
 	return summary, err
 }
 
@@ -82,9 +86,9 @@ func Ask(ctx context.Context, address string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	_, summary, err := request(ctx, t.Address, "", forestall.HTTPCheck{Path: u.RequestURI(), Timeout: forestall.Duration(10 * time.Second)}, secure)
-	withoutPath := strings.NewReplacer(http.MethodGet+" "+u.RequestURI(), http.MethodGet) // it may hold a secret
-	if err != nil && withoutPath.Replace(err.Error()) != err.Error() {                    // other errors keep their type
+	_, summary, err := request(ctx, t.Address, sender{}, forestall.HTTPCheck{Path: u.RequestURI(), Timeout: forestall.Duration(10 * time.Second)}, secure)
+	withoutPath := strings.NewReplacer(http.MethodGet+" "+withoutQuery(u.RequestURI()), http.MethodGet) // it may hold a secret
+	if err != nil && withoutPath.Replace(err.Error()) != err.Error() {                                  // other errors keep their type
 		err = errors.New(withoutPath.Replace(err.Error()))
 	}
 	return withoutPath.Replace(summary), err
@@ -98,16 +102,24 @@ type response struct {
 	whole  bool
 }
 
-// request sends one HTTP request, over TLS if secure is not nil. The Host header is host, or
-// address if host is empty.
-func request(ctx context.Context, address, host string, c forestall.HTTPCheck, secure *tls.Config) (response, string, error) {
+// sender holds the optional headers of a request. The default of host is the address.
+type sender struct{ host, authorization string }
+
+// withoutQuery returns a request's path for a message, because its query may hold a secret.
+func withoutQuery(target string) string {
+	path, _, _ := strings.Cut(target, "?")
+	return path
+}
+
+// request sends one HTTP request, over TLS if secure is not nil.
+func request(ctx context.Context, address string, from sender, c forestall.HTTPCheck, secure *tls.Config) (response, string, error) {
 	timeout := c.Timeout.D()
 	if timeout <= 0 {
 		timeout = time.Second
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, probes.Failed(forestall.ProbeNoResponse, fmt.Errorf("no complete response within %v", timeout)))
 	defer cancel()
-	method, scheme := c.Method, "http://"
+	method, scheme, path := c.Method, "http://", withoutQuery(c.Path)
 	if method == "" {
 		method = http.MethodGet
 	}
@@ -115,13 +127,19 @@ func request(ctx context.Context, address, host string, c forestall.HTTPCheck, s
 		scheme = "https://"
 	}
 	req, err := http.NewRequestWithContext(ctx, method, scheme+address+strings.TrimPrefix(c.Path, "*"), nil)
-	if err != nil {
-		return response{}, "", probes.Unclear(fmt.Errorf("%s %s: %w", method, c.Path, err))
+	if invalid, ok := errors.AsType[*url.Error](err); ok { // its text has the query
+		err = invalid.Err
 	}
-	if req.Host = cmp.Or(host, req.Host); c.Path == "*" {
+	if err != nil {
+		return response{}, "", probes.Unclear(fmt.Errorf("%s %s: %w", method, path, err))
+	}
+	if req.Host = cmp.Or(from.host, req.Host); c.Path == "*" {
 		req.URL.Opaque = c.Path
 	}
 	req.Header.Set("User-Agent", "forestall-probe")
+	if from.authorization != "" {
+		req.Header.Set("Authorization", from.authorization)
+	}
 	began := time.Now()
 	conn, err := probes.Dial(ctx, "tcp", address)
 	if err != nil {
@@ -141,22 +159,29 @@ func request(ctx context.Context, address, host string, c forestall.HTTPCheck, s
 	took := time.Since(began).Round(100 * time.Microsecond)
 	switch {
 	case err != nil:
-		return a, "", fmt.Errorf("%s %s: status %d, but reading the body failed: %w", method, c.Path, a.status, contextCause(ctx, err))
+		return a, "", fmt.Errorf("%s %s: status %d, but reading the body failed: %w", method, path, a.status, contextCause(ctx, err))
 	case !c.Accepts(a.status):
-		err := fmt.Errorf("%s %s: status %d instead of %s in %v: %s", method, c.Path, a.status, c.Expected(), took, probes.Line(string(a.body)))
+		err := fmt.Errorf("%s %s: status %d instead of %s in %v: %s", method, path, a.status, c.Expected(), took, quoteBody(a.body))
 		switch a.status {
 		case http.StatusRequestTimeout, http.StatusTooManyRequests, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
 			err = probes.Busy(err)
 		case http.StatusBadRequest, http.StatusMisdirectedRequest:
-			if host == "" {
+			if from.host == "" {
 				err = fmt.Errorf("%w; if the service checks the Host header, set options.host in its probe", err)
 			}
 		}
 		return a, "", err
 	case c.Body != "" && !bytes.Contains(a.body, []byte(c.Body)):
-		return a, "", fmt.Errorf("%s %s: status %d in %v, but the body does not contain %q", method, c.Path, a.status, took, c.Body)
+		return a, "", fmt.Errorf("%s %s: status %d in %v, but the body does not contain %q", method, path, a.status, took, c.Body)
 	}
-	return a, fmt.Sprintf("%s %s: status %d in %v", method, c.Path, a.status, took), nil
+	return a, fmt.Sprintf("%s %s: status %d in %v", method, path, a.status, took), nil
+}
+
+func quoteBody(body []byte) string {
+	if line := probes.Line(string(body)); line != "" {
+		return forestall.QuoteOutput(line)
+	}
+	return ""
 }
 
 // exchange writes one request and reads its response. It avoids http.Transport, which starts
@@ -200,7 +225,7 @@ func (a response) value(subject string) (string, error) {
 	d := json.NewDecoder(bytes.NewReader(a.body))
 	d.UseNumber()
 	if err := d.Decode(&doc); err != nil {
-		return "", fmt.Errorf("the body is not valid JSON: %s", probes.Line(string(a.body)))
+		return "", fmt.Errorf("the body is not valid JSON: %s", quoteBody(a.body))
 	}
 	v, ok := path.Select(doc)
 	if !ok {

@@ -141,7 +141,7 @@ func checkReplication(ctx context.Context, c *resp.Conn, info map[string]string,
 		return "", fmt.Errorf("the replication link is down (check the primary and the network): %w", errUnclear)
 	}
 	writer := net.JoinHostPort(info["master_host"], info["master_port"])
-	goal, err := primaryOffset(ctx, tls, writer, password)
+	goal, err := primaryOffset(ctx, dialerOf(ctx, c, tls), writer, password)
 	if err != nil {
 		return "", fmt.Errorf("cannot read the offset of primary %s, so %w: %w", writer, errUnclear, err)
 	}
@@ -169,12 +169,25 @@ func checkReplication(ctx context.Context, c *resp.Conn, info map[string]string,
 	}
 }
 
+type dialer = func(ctx context.Context, address, user, password string) (*resp.Conn, error)
+
+// dialerOf returns how to connect to the address from which a replica replicates.
+func dialerOf(ctx context.Context, replica *resp.Conn, files *forestall.RedisTLS) dialer {
+	reply, _ := replica.Do(ctx, "CONFIG", "GET", "tls-replication") // a build without TLS has no such setting
+	if pair, _ := reply.([]any); files == nil && slices.Contains(pair, any("yes")) {
+		return redislogin.DialUnverified // the replica verifies its source, and a server has no workload CAs
+	}
+	return func(ctx context.Context, address, user, password string) (*resp.Conn, error) {
+		return redislogin.Dial(ctx, files, address, user, password)
+	}
+}
+
 // primaryOffset returns the replication offset of the primary at writer.
-func primaryOffset(ctx context.Context, tls *forestall.RedisTLS, writer, password string) (int64, error) {
+func primaryOffset(ctx context.Context, dial dialer, writer, password string) (int64, error) {
 	if err := netallow.Check(ctx, writer); err != nil {
 		return 0, err
 	}
-	c, err := redislogin.Dial(ctx, tls, writer, user, password)
+	c, err := dial(ctx, writer, user, password)
 	if err != nil {
 		return 0, err
 	}

@@ -70,7 +70,7 @@ func (s *Store) passesSomewhere(r *resource, signal string, now time.Time) bool 
 
 func describeProbe(e *forestall.Evidence) string {
 	name := strings.TrimSuffix(strings.TrimPrefix(e.Signal, "probe."), forestall.InconclusiveSuffix)
-	return strings.TrimSuffix(fmt.Sprintf("probe %s on %s: %.200s", name, e.Vantage, e.Reason), ": ")
+	return strings.TrimSuffix(fmt.Sprintf("probe %s on %s: %s", name, e.Vantage, forestall.Abridge(e.Reason, 200)), ": ")
 }
 
 // supersede drops a node's earlier result of a probe that has become inconclusive, or the reverse.

@@ -2,10 +2,18 @@ package bubble
 
 import (
 	"context"
+	"crypto/tls"
 	"crypto/x509"
+	"fmt"
+	"net"
+	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"github.com/forestall/forestall/internal/net/tlsx"
+	"github.com/forestall/forestall/server/port"
 
 	"github.com/forestall/forestall/agent"
 	"github.com/forestall/forestall/api/forestall"
@@ -51,5 +59,48 @@ func TestApprovedCommandRenewsCertificateOfCrossSiteGroup(t *testing.T) {
 			g, _ := s.state().Group("db")
 			return len(g.Remedies) == 1 && g.Remedies[0].Result == forestall.RemedyCured
 		})
+	})
+}
+
+// A database's user can read its node's workload key.
+func TestWorkloadKeyIsNoAgentAndNoServer(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := Up(t, Config{OneServer: true})
+		file := tlsx.WorkloadIn(c.path("east-1")).PairFile()
+		var pair tls.Certificate
+		c.Until(time.Minute, "the workload certificate", func() (ok bool) {
+			var err error
+			pair, err = tls.LoadX509KeyPair(file, file)
+			return err == nil
+		})
+		for _, protocol := range []string{"h2", tlsx.GRPCProtocol, port.RaftProtocol} {
+			raw, err := c.Net.Host("database").Dial(c.Servers[0].cfg.Listen, time.Second)
+			c.must(err)
+			conn := tls.Client(raw, &tls.Config{
+				InsecureSkipVerify: true, NextProtos: []string{protocol},
+				GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &pair, nil },
+			})
+			c.must(conn.SetDeadline(time.Now().Add(time.Second)))
+			if _, err := conn.Read(make([]byte, 1)); !strings.Contains(fmt.Sprint(err), "remote error: tls") {
+				t.Errorf("%s: the server accepts the certificate: %v", protocol, err)
+			}
+			_ = conn.Close()
+		}
+
+		operator, err := tlsx.Load(c.path("trust", "operator"), c.log.logger("operator", nil))
+		c.must(err)
+		for role, config := range map[string]*tls.Config{"server": operator.ClientConfig("h2"), "agent": operator.AgentConfig("east-1", tlsx.KeyID(pair.Leaf), "h2")} {
+			near, far := net.Pipe()
+			go func() {
+				_ = tls.Server(far, &tls.Config{Certificates: []tls.Certificate{pair}, NextProtos: []string{"h2"}}).Handshake()
+				_ = far.Close()
+			}()
+			c.must(near.SetDeadline(time.Now().Add(time.Second)))
+			if err := tls.Client(near, config).Handshake(); err == nil {
+				t.Errorf("a client takes the database for the %s", role)
+			}
+			_ = near.Close()
+		}
 	})
 }

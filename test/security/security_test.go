@@ -26,6 +26,7 @@ import (
 	"github.com/forestall/forestall/internal/testkit/need"
 	"github.com/forestall/forestall/internal/testkit/pgtest"
 	"github.com/forestall/forestall/internal/testkit/testdir"
+	"github.com/forestall/forestall/jepsen-style-tests/host"
 )
 
 const secret = "correct-horse"
@@ -38,7 +39,6 @@ home: east
 postgres:
   bin_dir: {pg}
   password_file: {dir}/secrets/password
-  tls: issued
   settings: {shared_buffers: 16MB}
   hba: ["hostssl all postgres 127.0.0.1/32 trust", "hostssl all all all scram-sha-256"]
 listen: {address: "{db}", nodes: [e1], protocol: postgres, tls: terminate, hold_for: 1m, pass_file: {dir}/secrets/pgpass}
@@ -59,10 +59,14 @@ listen: {address: "{web}", nodes: [e1], protocol: http, tls: terminate}
 
 // TestMain also serves as the HTTP workload.
 func TestMain(m *testing.M) {
+	host.First()
 	if len(os.Args) == 3 && os.Args[1] == "serve" {
 		panic(http.ListenAndServe(os.Args[2], http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			fmt.Fprintf(w, "root=%t %s %s", os.Getuid() == 0, os.Getenv("API_KEY"), r.Header.Get("X-Forwarded-Proto"))
 		})))
+	}
+	if len(os.Args) == 3 && (os.Args[1] == "crash" || os.Args[1] == "guard") {
+		misbehave(os.Args[1], os.Args[2])
 	}
 	os.Exit(m.Run())
 }

@@ -1,9 +1,13 @@
-.PHONY: test-security test-security-short test-oidc access-table
+.PHONY: test-security test-security-short test-replication-tls test-oidc access-table
 
-test-security: test-security-short test-oidc ## Run all end-to-end security tests
+test-security: test-security-short test-replication-tls test-oidc ## Run all end-to-end security tests
 
 test-security-short: build ## Test TLS, agent restrictions and key rotation under load with real PostgreSQL (needs root)
-	go test -tags grpcnotrace,smoke -count=1 ./test/security
+	go test -vet=off -tags grpcnotrace,smoke -count=1 -skip Groups? ./test/security
+
+test-replication-tls: DATABASE ?= mariadb
+test-replication-tls: build deps deps-database ## Capture the replication of the three databases through key rotation, moves and a switch to TLS (root; DATABASE=mysql)
+	go test -vet=off -tags grpcnotrace,smoke -count=1 -parallel 3 -timeout 20m -run Groups? ./test/security -mysqld '$(MYSQLD)'
 
 ui/test/issuer/node_modules/.stamp: ui/test/issuer/package-lock.json
 	cd ui/test/issuer && npm ci --ignore-scripts --no-audit --no-fund

@@ -8,6 +8,7 @@ package mysqllogin
 import (
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"database/sql"
 	"database/sql/driver"
 	"errors"
@@ -64,11 +65,15 @@ func Password(file string) (string, error) {
 	return password, nil
 }
 
-// Login describes a connection. One over TCP uses TLS if the server offers it, without
-// verifying the certificate.
+// ErrUnverified means that a server offers no TLS, or that Login.CAFile does not verify its certificate.
+var ErrUnverified = errors.New("the server has no certificate from this cluster")
+
+// Login describes a connection. One over TCP uses TLS if the server offers it.
 type Login struct {
 	Address        string // host:port, or the absolute path of a Unix socket
 	User, Password string
+	// CAFile, if set, makes TLS mandatory over TCP, and verifies the server's certificate and address.
+	CAFile string
 	// Dial, if set, replaces net.Dialer.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 }
@@ -91,12 +96,23 @@ func Open(ctx context.Context, l Login) (*Conn, error) {
 	if !strings.HasPrefix(l.Address, "/") {
 		cfg.Net, cfg.AllowFallbackToPlaintext = "tcp", true
 		cfg.TLS = &tls.Config{InsecureSkipVerify: true, VerifyConnection: expiry.ObserverOf(ctx).Accept}
+		if l.CAFile != "" {
+			bundle, err := os.ReadFile(l.CAFile)
+			if err != nil {
+				return nil, fmt.Errorf("%w: %w", ErrUnverified, err)
+			}
+			cfg.AllowFallbackToPlaintext, cfg.TLS = false, &tls.Config{RootCAs: x509.NewCertPool()} // the library sets ServerName
+			cfg.TLS.RootCAs.AppendCertsFromPEM(bundle)
+		}
 	}
 	connector, err := mysql.NewConnector(cfg)
 	if err != nil {
 		return nil, err
 	}
 	raw, err := connector.Connect(ctx)
+	if errors.Is(err, mysql.ErrNoTLS) || errors.As(err, new(*tls.CertificateVerificationError)) {
+		err = fmt.Errorf("%w: %w", ErrUnverified, err)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("log in to %s as %s: %w", l.Address, l.User, err)
 	}

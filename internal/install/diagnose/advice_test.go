@@ -47,7 +47,7 @@ func TestSpecWarnings(t *testing.T) {
 		}
 		c.change(&s)
 		var r Report
-		r.Spec(s)
+		r.Spec(s, false)
 		var got []string
 		for _, result := range r.Results("cluster") {
 			if result.Status != OK {

@@ -1,8 +1,9 @@
 package diagnose
 
 import (
-	"cmp"
-	"net"
+	"strings"
+
+	"github.com/forestall/forestall/internal/spec/specref"
 
 	"github.com/forestall/forestall/api/forestall"
 )
@@ -13,7 +14,8 @@ func ChangeSpec(change string) string {
 }
 
 // Spec checks the choices in a group's spec: its data-loss policy, its router and its encryption.
-func (r *Report) Spec(s forestall.GroupSpec) {
+// awaitsRestart is true while a server needs a restart to get its certificate.
+func (r *Report) Spec(s forestall.GroupSpec, awaitsRestart bool) {
 	can := s.Capabilities()
 	check := func(name string, ok bool, detail, change string) {
 		if ok {
@@ -31,28 +33,15 @@ func (r *Report) Spec(s forestall.GroupSpec) {
 		check("data-loss", can.Sync.Standbys > 0 || chosen, "replication is asynchronous, so a failover may lose acknowledged writes", change)
 		check("routing", s.Listen != nil, "clients bypass the router, so nothing checks that they reach the current primary", "set listen.address")
 	}
-	if detail, change, known := plaintext(s); known {
-		check("encryption", detail == "", detail, change)
-	}
-}
-
-// plaintext describes the traffic of a group that crosses the network unencrypted, and the change
-// that encrypts it. Where the workload decides that on its own, known is false.
-func plaintext(s forestall.GroupSpec) (detail, change string, known bool) {
-	l := cmp.Or(s.Listen, new(forestall.ListenSpec))
-	decoded := l.IsHTTP() || l.Protocol == forestall.ProtocolPostgres
-	host, _, _ := net.SplitHostPort(l.Address)
-	remote := host != "localhost" && !net.ParseIP(host).IsLoopback()
-	switch {
-	case s.Postgres != nil && s.Postgres.TLS == "" && s.Postgres.Settings["ssl"] == "" && s.Postgres.Adopt == nil:
-		if change = "set postgres.tls to issued"; decoded && remote {
-			change += " and listen.tls to terminate"
+	var paths, changes []string
+	for _, p := range specref.PlaintextOf(s, awaitsRestart) {
+		if paths = append(paths, p.Path); p.Change != "" {
+			changes = append(changes, p.Change)
 		}
-		return "client and replication traffic is unencrypted", change, true
-	case s.Redis != nil && s.Redis.TLS == nil:
-		return "client and replication traffic is unencrypted", "set redis.tls", true
-	case decoded && remote && l.TLS != forestall.TLSTerminate && l.TLS != forestall.TLSPass:
-		return "the router accepts unencrypted connections from other hosts", "set listen.tls to terminate", true
 	}
-	return "", "", decoded || s.Redis != nil || s.Postgres != nil && s.Postgres.TLS != ""
+	if detail := "not encrypted: " + strings.Join(paths, "; "); len(paths) > 0 && len(changes) == 0 {
+		r.Advise("encryption", "group", string(s.ID), detail, "forestall group restart "+string(s.ID))
+	} else {
+		check("encryption", len(paths) == 0, detail, strings.Join(changes, " and "))
+	}
 }

@@ -14,10 +14,10 @@ import (
 	"time"
 )
 
-// IssueWorkload signs a request for a TLS server certificate for host and for loopback.
+// IssueWorkload signs a request for a TLS server certificate for host, its former addresses and loopback.
 // The certificate has no Forestall identity and cannot authenticate a client, so a
 // workload that holds it has no access to the cluster.
-func (c *CA) IssueWorkload(requestPEM []byte, host string) ([]byte, error) {
+func (c *CA) IssueWorkload(requestPEM []byte, host string, former ...string) ([]byte, error) {
 	req, err := parseRequest(requestPEM)
 	if err != nil {
 		return nil, err
@@ -31,12 +31,14 @@ func (c *CA) IssueWorkload(requestPEM []byte, host string) ([]byte, error) {
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}, BasicConstraintsValid: true,
 		DNSNames: []string{"localhost"}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1), net.IPv6loopback},
 	}
-	ip := net.ParseIP(host)
-	if ip != nil {
-		t.IPAddresses = append(t.IPAddresses, ip)
-	}
-	if host != "" && (ip == nil || ip.To4() != nil) { // libpq before version 15 ignores IP address names
-		t.DNSNames = withName(host, t.DNSNames)
+	for _, name := range append(former, host) {
+		ip := net.ParseIP(name)
+		if ip != nil {
+			t.IPAddresses = append(t.IPAddresses, ip)
+		}
+		if name != "" && (ip == nil || ip.To4() != nil) { // libpq before version 15 ignores IP address names
+			t.DNSNames = withName(name, t.DNSNames)
+		}
 	}
 	der, err := x509.CreateCertificate(rand.Reader, t, c.cert, req.PublicKey, c.key)
 	if err != nil {

@@ -15,6 +15,8 @@ type Query struct {
 	Driver string `json:"driver"`
 	Unit   string `json:"unit,omitempty"` // the service to describe
 	Port   int    `json:"port,omitempty"` // its port, if the operator has selected one
+	// IssuedTLS, if set, asks only whether this spec can have issued certificates on the host.
+	IssuedTLS *forestall.GroupSpec `json:"issued_tls,omitempty"`
 }
 
 // HangProbe returns the probe with which a web service is detected, and then checked. It must not request a page:
@@ -29,6 +31,8 @@ type Inventory struct {
 	Ports    []int     `json:"ports,omitempty"` // the TCP ports that are in use
 	Findings []Finding `json:"findings,omitempty"`
 	Unit     UnitState `json:"unit,omitzero"`
+	// TLSObstacle is why the answer to Query.IssuedTLS is no.
+	TLSObstacle string `json:"tls_obstacle,omitempty"`
 }
 
 // UnitState describes a systemd service on one host.

@@ -140,6 +140,7 @@ func (b *builder) database(s Software, hosts []Host, port int) {
 		spec.MySQL = &forestall.MySQLSpec{Port: port, PasswordFile: password, Sync: 1, SyncPolicy: policy}
 	case Redis:
 		spec.Redis = &forestall.RedisSpec{Port: port, PasswordFile: password}
+		b.note("Replicas connect to a second port with TLS: the server's port plus 10000. Open it between the hosts.")
 		spec.Policy.AutonomyFor = map[forestall.OperationKind]forestall.Autonomy{forestall.Failover: forestall.Auto}
 	}
 	*spec = s.setIn(*spec)

@@ -37,6 +37,12 @@ func Changes(from, to forestall.GroupSpec) []Change {
 	return changes
 }
 
+// EnvironmentChanges returns the differences between two environments, without their effects.
+func EnvironmentChanges(from, to forestall.Environment) []Change {
+	to.Index = from.Index
+	return compare(location{}, reflect.ValueOf(from), reflect.ValueOf(to))
+}
+
 // RollsOutAutomatically reports whether the planner starts or proposes the rollout of a change to spec.
 func RollsOutAutomatically(spec forestall.GroupSpec) bool {
 	autonomy := cmp.Or(spec.Policy.AutonomyFor[forestall.Rollout], spec.Policy.Autonomy)

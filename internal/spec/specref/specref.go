@@ -169,7 +169,7 @@ func Redact[T any](spec T) T { return edit(spec, redactField) }
 // use are redacted.
 func ForProbing(spec forestall.GroupSpec) forestall.GroupSpec {
 	out := edit(spec, func(path string, tag reflect.StructTag, v reflect.Value) {
-		if mayBeSecret := tag.Get("names") == Program || tag.Get("redact") != ""; mayBeSecret && !UsedByProbes(path) {
+		if mayBeSecret := tag.Get("names") == Program || tag.Get("redact") != ""; mayBeSecret && tag.Get("redact") != query && !UsedByProbes(path) {
 			redactField(path, tag, v)
 		}
 	})
@@ -214,8 +214,49 @@ func redactField(_ string, tag reflect.StructTag, v reflect.Value) {
 			}
 		}
 	default:
-		v.SetString(Redacted)
+		v.SetString(redactText(tag, v.String()))
 	}
+}
+
+// query is the value of the tag redact for a request's path, in which only the query may be secret.
+const query = "query"
+
+func redactText(tag reflect.StructTag, text string) string {
+	if tag.Get("redact") == query {
+		return WithoutQuery(text)
+	}
+	return Redacted
+}
+
+// WithoutQuery redacts the query of a request's path.
+func WithoutQuery(path string) string {
+	if before, _, found := strings.Cut(path, "?"); found {
+		return before + "?" + Redacted
+	}
+	return path
+}
+
+// RedactValue redacts the formatted value of a field of a T, such as probes[0].http.path or process.env.MODE.
+func RedactValue[T any](field, value string) string {
+	t := reflect.TypeFor[T]()
+	for name := range strings.SplitSeq(listIndex.ReplaceAllString(field, ""), ".") {
+		for t.Kind() == reflect.Pointer || t.Kind() == reflect.Slice {
+			t = t.Elem()
+		}
+		if t.Kind() != reflect.Struct || value == "" {
+			break
+		}
+		fields := reflect.VisibleFields(t)
+		i := slices.IndexFunc(fields, func(f reflect.StructField) bool { return strings.Split(f.Tag.Get("json"), ",")[0] == name })
+		if i < 0 {
+			return Redacted // a field of a later release
+		}
+		if f := fields[i]; f.Tag.Get("redact") != "" || f.Tag.Get("names") == Program && f.Type.Kind() == reflect.Slice {
+			return redactText(f.Tag, value)
+		}
+		t = fields[i].Type
+	}
+	return value
 }
 
 // RedactedField returns the path of a field that Redact has changed, or "".
@@ -225,7 +266,7 @@ func RedactedField(spec any) (field string) {
 			v = reflect.ValueOf([]string{v.String()})
 		}
 		for _, item := range v.Seq2() {
-			if item.String() == Redacted {
+			if item.String() == Redacted || strings.HasSuffix(item.String(), "?"+Redacted) {
 				field = path
 			}
 		}

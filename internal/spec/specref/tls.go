@@ -20,7 +20,8 @@ func DatabaseTLSOf(spec forestall.GroupSpec) DatabaseTLS {
 		p, issued := spec.Postgres, spec.Postgres.TLS == forestall.TLSIssued
 		return DatabaseTLS{settingOf(p.Settings, "ssl_cert_file"), settingOf(p.Settings, "ssl_ca_file"), issued, issued || strings.HasPrefix(p.SSLMode, "verify")}
 	case spec.MySQL != nil:
-		return DatabaseTLS{CertFile: settingOf(spec.MySQL.Settings, "ssl_cert"), CAFile: settingOf(spec.MySQL.Settings, "ssl_ca")}
+		issued := spec.MySQL.TLS == forestall.TLSIssued
+		return DatabaseTLS{CertFile: settingOf(spec.MySQL.Settings, "ssl_cert"), CAFile: settingOf(spec.MySQL.Settings, "ssl_ca"), Issued: issued, Verified: issued}
 	case spec.Redis != nil && spec.Redis.TLS != nil:
 		return DatabaseTLS{CertFile: spec.Redis.TLS.CertFile, CAFile: spec.Redis.TLS.CAFile, Verified: true}
 	}

@@ -31,6 +31,7 @@ var readsProse = map[string]string{
 	"server/consensus/votes.go":          "no Raft store exports its error",
 	"server/internal/federation/join.go": "gRPC does not wrap errors of the TLS handshake",
 
+	"api/forestall/output.go":              "finds the marks around quoted output",
 	"cmd/forestall/internal/apply/wait.go": "a driver's error names its field; this only ends the command's wait",
 	"cmd/forestall/internal/cli/errors.go": "selects a hint",
 	"internal/install/diagnose/local.go":   "shows an error in two columns",

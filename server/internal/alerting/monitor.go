@@ -147,6 +147,9 @@ func (m *Monitor) scan(now time.Time) {
 	settled := time.Since(m.cfg.Since) >= resolveDelay
 	current = append(current, m.surveyed.alerts(s)...)
 	current = append(current, m.cfg.Capacity()...)
+	for i := range current {
+		current[i].Summary = forestall.HideOutput(current[i].Summary) // viewers and receivers get alerts
+	}
 	select {
 	case <-m.results: // discard an older result that was not consumed
 	default:

@@ -22,11 +22,48 @@ const softwareWithin = 5 * time.Second
 // ResolveSoftware implements an optional method of rpc.Backend.
 func (b *Backend) ResolveSoftware(ctx context.Context, spec forestall.GroupSpec) forestall.GroupSpec {
 	s := b.raft.State()
-	stored, _ := s.Group(spec.ID)
+	stored, exists := s.Group(spec.ID)
 	hasRun := len(s.ResourcesOf(spec.ID)) > 0 || len(stored.Route.Endpoints) > 0
-	if spec = discovered.KeepSoftware(stored.Spec, spec); hasRun || !discovered.OmitsSoftware(spec) || b.cfg.CrossSite.Spans(spec) {
+	if spec = discovered.KeepTLS(stored, discovered.KeepSoftware(stored.Spec, spec)); hasRun || b.cfg.CrossSite.Spans(spec) {
 		return spec
 	}
+	ctx, cancel := context.WithTimeout(ctx, softwareWithin)
+	defer cancel()
+	if discovered.OmitsSoftware(spec) {
+		spec = discovered.WithSoftware(spec, b.inventories(ctx, s, hostsOf(s, spec), discovered.Query{}))
+	}
+	if !exists && s.Has(fsm.PositiveProof) && discovered.OmitsTLS(spec) {
+		if obstacle := b.tlsObstacle(ctx, s, spec); obstacle != "" {
+			b.replica.Log.Info("a new group does not get issued certificates", "group", spec.ID, "reason", obstacle)
+			return spec
+		}
+		spec = discovered.WithIssuedTLS(spec)
+	}
+	return spec
+}
+
+// tlsObstacle returns why a new group cannot have issued certificates by default, or "". A host that does not
+// respond is no obstacle, unless it has a server to adopt: clients may verify that server's certificate.
+func (b *Backend) tlsObstacle(ctx context.Context, s fsm.State, spec forestall.GroupSpec) string {
+	adopt := spec.WithDefaults().Capabilities().Adopt
+	checked := adopt == nil
+	for _, h := range b.inventories(ctx, s, hostsOf(s, spec), discovered.Query{IssuedTLS: &spec}) {
+		if agents := b.replica.Agents; agents.Connected(h.Node.ID) && !agents.KeepsFiles(h.Node.ID) { // both came with feature version 8
+			h.TLSObstacle = "its agent needs an upgrade"
+		}
+		if h.TLSObstacle != "" {
+			return fmt.Sprintf("node %s: %s", h.Node.ID, h.TLSObstacle)
+		}
+		checked = checked || h.Node.ID == adopt.Node && h.Problem == ""
+	}
+	if !checked {
+		return fmt.Sprintf("the server to adopt on %s was not checked", adopt.Node)
+	}
+	return ""
+}
+
+// hostsOf returns the nodes on which a group may run.
+func hostsOf(s fsm.State, spec forestall.GroupSpec) []forestall.Node {
 	var nodes []forestall.Node
 	for n := range s.Nodes() {
 		permits := func(r forestall.StandbyRule) bool {
@@ -36,9 +73,7 @@ func (b *Backend) ResolveSoftware(ctx context.Context, spec forestall.GroupSpec)
 			nodes = append(nodes, n)
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, softwareWithin)
-	defer cancel()
-	return discovered.WithSoftware(spec, b.inventories(ctx, s, nodes, discovered.Query{}))
+	return nodes
 }
 
 // ProposeGroup implements an optional method of rpc.Backend.

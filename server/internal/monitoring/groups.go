@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/forestall/forestall/internal/spec/specref"
+
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/internal/install/diagnose"
 	"github.com/forestall/forestall/server/evidence"
@@ -36,7 +38,10 @@ func (c *clusterCheck) checkGroups(state fsm.State, sees func(forestall.GroupID)
 			survey, protection = c.Status.Survey(state, c.Evidence, surveyed.UTC()), c.Protection()
 		}
 		members := state.ResourcesOf(g.Spec.ID)
-		c.report.Spec(g.Spec)
+		c.report.Spec(g.Spec, slices.ContainsFunc(members, func(r forestall.Resource) bool {
+			o, _ := c.Evidence.Observed(r.ID)
+			return o.Config != nil && slices.ContainsFunc(o.Config.Pending, func(p forestall.PendingChange) bool { return specref.AwaitsCertificate(p.Field) })
+		}))
 		c.checkWriterFencing(g, members)
 		c.checkBackups(g, members)
 		c.checkDrills(g, members)

@@ -212,6 +212,7 @@ func (c *collector) queueNotices(ch *change, q queue, logs [2]fsm.State) (comple
 	slices.SortStableFunc(notices, func(a, b notice.Notice) int { return a.At.Compare(b.At) })
 	var entries []entry
 	for _, n := range notices {
+		n.Reason, n.Error = forestall.HideOutput(n.Reason), forestall.HideOutput(n.Error)
 		entries = append(entries, entry{Message: receiver.Message{Notice: &n}})
 	}
 	ch.appendPage(entries)

@@ -87,6 +87,7 @@ func (rep *Replica) Open(cfg consensus.Config) (err error) {
 
 // OnApply publishes the events of an applied entry.
 func (rep *Replica) OnApply(state fsm.State, applied []forestall.Event) {
+	applied = events.WithoutOutput(applied)
 	rep.Events.Publish(state.Index(), applied)
 	rep.Applied(applied)
 }

@@ -5,9 +5,12 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"log/slog"
+	"net"
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/forestall/forestall/internal/spec/specref"
 
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestall"
@@ -232,12 +235,20 @@ func (rot *Rotation) ServerKeys() *forestallpb.GetServerKeysResponse {
 
 // SyncKeys implements rpc.SecurityBackend.
 func (rot *Rotation) SyncKeys(c rpc.Caller, workloadRequest []byte) (*forestallpb.SyncKeysResponse, error) {
-	n, err := agentlink.RegisteredNode(rot.Raft.State(), forestall.NodeID(c.Name), c.Key)
+	state := rot.Raft.State()
+	n, err := agentlink.RegisteredNode(state, forestall.NodeID(c.Name), c.Key)
 	if err != nil {
 		return nil, err
 	}
 	r := rot.Keys.Current()
-	cert, err := r.Signer().IssueWorkload(workloadRequest, n.Address)
+	var former []string // a resource keeps its address for a while after its node has got another
+	for _, resource := range state.ResourcesOn(n.ID) {
+		g, _ := state.Group(resource.Group)
+		if host, _, _ := net.SplitHostPort(resource.Address); host != "" && host != n.Address && specref.DatabaseTLSOf(g.Spec).Issued && !slices.Contains(former, host) {
+			former = append(former, host)
+		}
+	}
+	cert, err := r.Signer().IssueWorkload(workloadRequest, n.Address, former...)
 	if err != nil {
 		return nil, fmt.Errorf("workload_csr: %w: %w", forestall.ErrInvalid, err)
 	}

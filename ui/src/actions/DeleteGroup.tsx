@@ -12,11 +12,11 @@ export function DeleteGroup({ id }: { id: string }) {
   const [stop, setStop] = useState(false);
   const [typed, setTyped] = useState("");
   const disposition = stop ? "DISPOSITION_STOP" : "DISPOSITION_HAND_BACK";
-  const remove = (options: { validate_only?: boolean; request_id?: string }) =>
+  const remove = (options: { validate_only?: boolean; request_id?: string; reason?: string }) =>
     call(api.DELETE("/v1/groups/{id}", { params: { path: { id }, query: { disposition, ...options } } }));
   const plan = useQuery({ ...once, queryKey: ["deletion", id, stop], queryFn: () => remove({ validate_only: true }) });
   return (
-    <Confirm withoutReason disabled={!plan.isSuccess || typed !== id} run={({ request_id }) => remove({ request_id })}>
+    <Confirm disabled={!plan.isSuccess || typed !== id} run={remove}>
       <NativeSelect
         label="Resources"
         data={[

@@ -56,6 +56,7 @@ export function Instances({ group, policy }: { group: Message<"Group">; policy: 
           },
         }}
       />
+      {!!group.unencrypted?.length && <Hint>Not encrypted: {group.unencrypted.join("; ")}.</Hint>}
       {unusedRules?.map(({ environment, when }, i) => (
         <Hint key={i}>
           No standby in {environment}.

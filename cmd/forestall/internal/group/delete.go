@@ -22,6 +22,7 @@ import (
 
 func deleteCommand(env *cli.Env) *cobra.Command {
 	var dry, stop, detach bool
+	var reason string
 	c := &cobra.Command{
 		Use: "delete GROUP", Short: "Delete a group and its resources",
 		Long:    "A group that has resources requires --stop, which drains, stops and removes each resource, including the data\nthat Forestall created for it. To leave the resources running, use forestall group release.",
@@ -30,9 +31,10 @@ func deleteCommand(env *cli.Env) *cobra.Command {
 	f := c.Flags()
 	f.BoolVar(&stop, "stop", false, "drain, stop and remove the group's resources")
 	f.BoolVar(&detach, "detach", false, "with --stop, return without waiting for completion")
+	f.StringVar(&reason, "reason", "", "reason to record in the audit log")
 	f.BoolVar(&dry, "dry-run", false, "validate the request without changing anything")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
-		r := &forestallpb.DeleteGroupRequest{Id: args[0], ValidateOnly: dry, RequestId: rand.Text()}
+		r := &forestallpb.DeleteGroupRequest{Id: args[0], Reason: reason, ValidateOnly: dry, RequestId: rand.Text()}
 		what := ""
 		if stop {
 			r.Disposition, what = forestallpb.Disposition_DISPOSITION_STOP, " and remove its resources"
@@ -44,6 +46,7 @@ func deleteCommand(env *cli.Env) *cobra.Command {
 
 func releaseCommand(env *cli.Env) *cobra.Command {
 	var dry, stopStandbys, asIs, detach bool
+	var reason string
 	c := &cobra.Command{
 		Use: "release GROUP", Short: "Stop managing a group and leave its resources running",
 		Long: "Nothing is restarted. Each database and active instance gets a systemd unit, or its own unit back, which restarts it after a\ncrash and at boot. The command prints its unit, address and data directory. The routers stop listening on the group's\naddress, which ends the sessions that use it; other sessions continue. A primary no longer waits for standbys.\n\n" +
@@ -54,9 +57,10 @@ func releaseCommand(env *cli.Env) *cobra.Command {
 	f.BoolVar(&stopStandbys, "stop-standbys", false, "first stop and remove every resource that is not active")
 	f.BoolVar(&asIs, "as-is", false, "delete the group without contacting its agents or reverting any change")
 	f.BoolVar(&detach, "detach", false, "return without waiting for completion")
+	f.StringVar(&reason, "reason", "", "reason to record in the audit log")
 	f.BoolVar(&dry, "dry-run", false, "validate the request without changing anything")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
-		r := &forestallpb.DeleteGroupRequest{Id: args[0], ValidateOnly: dry, RequestId: rand.Text(), Disposition: forestallpb.Disposition_DISPOSITION_HAND_BACK}
+		r := &forestallpb.DeleteGroupRequest{Id: args[0], Reason: reason, ValidateOnly: dry, RequestId: rand.Text(), Disposition: forestallpb.Disposition_DISPOSITION_HAND_BACK}
 		what := ": its route is removed and its resources keep running unmanaged"
 		switch {
 		case stopStandbys && asIs:

@@ -30,7 +30,7 @@ func (d description) drawSummary(w io.Writer) {
 		"config", cmp.Or(render.UnloadedSpec(g), format.If(d.verbose || g.GetConfigStatus() != string(specdiff.Applied), format.Words(g.GetConfigStatus()))),
 		"moving", format.If(g.GetUnitMove() != nil, "to "+g.GetUnitMove().GetTo()+": "+g.GetUnitMove().GetReason()),
 		"tolerance", format.If(d.verbose || g.GetTiming().GetOutstanding() != nil, tolerance(g)),
-		"commits", syncStatus(g),
+		"commits", syncStatus(g), "unencrypted", strings.Join(g.GetUnencrypted(), "; "),
 		"deleting", format.If(g.GetDeleting(), "in progress; its resources are being stopped or released"))
 	if d.verbose {
 		format.Facts(w, append(facts, detailFacts(g)...)...)
