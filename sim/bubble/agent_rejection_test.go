@@ -130,7 +130,7 @@ func TestAgentRejectsForeignDataDirectoryAndToken(t *testing.T) {
 		c.must(c.On("west-1").Stop())
 		thief.Config.DataDir = c.On("west-1").Config.DataDir
 		thief.Start()
-		if err := thief.Wait(); err == nil || !strings.Contains(err.Error(), `belongs to node "west-1"`) {
+		if err := thief.Wait(); err == nil || !strings.Contains(err.Error(), "belongs to node west-1") {
 			t.Errorf("started on another node's directory: %v", err)
 		}
 

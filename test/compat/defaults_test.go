@@ -29,6 +29,8 @@ const defaultsFile = "defaults.json.gz"
 var changedDefaults = []*regexp.Regexp{
 	// Earlier groups keep these, which TestStoredSpecsKeepTheirEffectiveSettings checks.
 	regexp.MustCompile(`^0\.[23]\.0 Group (listen\.protocol|policy\.on_failure\.grace|\S+\.status)$`),
+	// The leader writes this into the spec of a new group, so no stored spec changes.
+	regexp.MustCompile(`^0\.[234]\.0 Group postgres\.tls$`),
 	// These differ only in cases that the release did not support.
 	regexp.MustCompile(`^0\.2\.0 (Environment provider\.ec2\.subnet|Group listen\.nodes|Server oidc\.scopes)$`),
 	// The next release changed these in files that record no release. The changelog lists them.

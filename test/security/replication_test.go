@@ -64,7 +64,7 @@ func engines() []engine {
 type site struct {
 	*localcluster.Cluster
 	engine
-	t       *testing.T
+	t       testing.TB
 	hosts   map[string]*host.Host
 	seen    atomic.Int64 // the TCP segments between e1 and w1 that had the marker
 	passed  atomic.Int64 // the bytes between them
@@ -78,7 +78,7 @@ func (s *site) must(err error) {
 	}
 }
 
-func newSite(t *testing.T, e engine) *site {
+func newSite(t testing.TB, e engine) *site {
 	need.Root(t, "to create namespaces")
 	s, network := &site{engine: e, t: t, hosts: map[string]*host.Host{}}, lan.New(1)
 	bin, err := filepath.Abs("../../bin")

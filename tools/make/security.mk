@@ -23,3 +23,7 @@ access-table: ## Regenerate docs/reference/access.md by calling every RPC with e
 .PHONY: sim-servers
 sim-servers: ## Add, stop, replace and restore servers at random in virtual time, for SEEDS (50) seeds
 	go test ./sim/bubble -count=1 -timeout 0 -run VotersReturn -roster-seeds $(or $(SEEDS),50)
+
+.PHONY: bench-tls
+bench-tls: build deps ## Compare commits and switchovers with and without issued certificates (root, 5 minutes)
+	go test -vet=off -tags grpcnotrace,smoke -run '^$$' -bench 'TLS/$(RUN)' -benchtime 1x -timeout 20m ./test/security
