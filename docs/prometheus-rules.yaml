@@ -152,6 +152,10 @@ groups:
         expr: max(forestall_alert{name="ServerAbsent"}) > 0
         labels: {severity: warning}
         annotations: {summary: "A server is not voting: forestall server list"}
+      - alert: ForestallDuplicateServer
+        expr: max(forestall_alert{name="DuplicateServer"}) > 0
+        labels: {severity: critical}
+        annotations: {summary: "A copy of a server is running: forestall status"}
       - alert: ForestallServerCannotWrite
         expr: forestall_raft_log_write_failing > 0
         labels: {severity: critical}

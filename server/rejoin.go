@@ -1,9 +1,11 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"net"
 	"os"
@@ -58,8 +60,34 @@ func (c Config) generation() int {
 func (c Config) successor(n int) Config {
 	c.ID = forestall.ServerID(fmt.Sprintf("%s.%d", c.ID, n))
 	c.DataDir, c.TLSDir = filepath.Join(c.DataDir, string(c.ID)), ""
-	c.BootstrapExpect = 0 // a successor joins the existing cluster
+	if c.BootstrapExpect == 1 { // several servers bootstrap only if none has any state, as for a restore
+		c.BootstrapExpect = 0
+	}
 	return c
+}
+
+// linkSuccessors links the key directories that successors have in tls_dir into the data directory.
+// A server with a separate tls_dir keeps its newest identity that way when it loses its data.
+func (c Config) linkSuccessors() error {
+	if c.TLSDir == "" {
+		return nil
+	}
+	entries, _ := os.ReadDir(c.TLSDir) // opening the server reports a missing directory
+	for _, e := range entries {
+		after, _ := strings.CutPrefix(e.Name(), string(c.ID)+".")
+		n, err := strconv.Atoi(after)
+		if err != nil || !e.IsDir() {
+			continue
+		}
+		keys, err := filepath.Abs(filepath.Join(c.TLSDir, e.Name()))
+		if next := c.successor(n); cmp.Or(err, os.MkdirAll(next.DataDir, 0o700)) == nil {
+			err = os.Symlink(keys, next.tlsDir())
+		}
+		if err != nil && !errors.Is(err, fs.ErrExist) {
+			return fmt.Errorf("data_dir: %w", err)
+		}
+	}
+	return nil
 }
 
 // rejoinRetry is the back-off between attempts to rejoin.
@@ -168,6 +196,11 @@ func (s *rejoiner) replace(ctx context.Context, cfg Config, parts Parts, damage 
 		}
 		reason := fmt.Sprintf("replaced by %s: %.300s", next.ID, strings.Join(strings.Fields(damage.Error()), " "))
 		if _, err := api.RemoveServer(ctx, &forestallpb.RemoveServerRequest{Id: string(s.id), Reason: reason}); err != nil && !errors.Is(err, forestall.ErrUnknown) {
+			return next, err
+		}
+	}
+	if cfg.TLSDir != "" && os.MkdirAll(filepath.Join(cfg.TLSDir, string(next.ID)), 0o700) == nil { // otherwise the keys stay in the data directory
+		if err := cfg.linkSuccessors(); err != nil {
 			return next, err
 		}
 	}

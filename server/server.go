@@ -95,6 +95,9 @@ func (p Parts) newest() fsm.FeatureVersion { return cmp.Or(p.Newest, fsm.Newest)
 // ID.
 func Run(ctx context.Context, cfg Config, log *slog.Logger, parts Parts) error {
 	cfg = cfg.asWitness()
+	if err := cfg.linkSuccessors(); err != nil {
+		return err
+	}
 	for {
 		now := cfg.withSeeds().current()
 		s, err := open(now, log, parts)

@@ -106,7 +106,7 @@ func Dial(cfg Config) (*Client, error) {
 		grpc.WithDisableRetry(), // the retry interceptor decides which calls are safe to retry
 		link.Redial(3 * time.Second),
 		link.Pings(true), // otherwise a call could go to a server that was lost long ago
-		grpc.WithChainUnaryInterceptor(retrying(cfg), hedging(len(cfg.Addresses)), noteCAs(cas)),
+		grpc.WithChainUnaryInterceptor(retrying(cfg), hedging(len(cfg.Addresses)), preferringLeader(len(cfg.Addresses)), noteCAs(cas)),
 		grpc.WithChainStreamInterceptor(convertStreamErrors),
 	}
 	if !slices.ContainsFunc(cfg.Addresses, link.Proxied) {

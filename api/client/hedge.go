@@ -5,6 +5,11 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/grpc/metadata"
+
+	"github.com/forestall/forestall/api/convert"
+	"github.com/forestall/forestall/internal/backoff"
+
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 )
@@ -48,6 +53,35 @@ func hedging(servers int) grpc.UnaryClientInterceptor {
 				}()
 			}
 		}
+	}
+}
+
+// preferringLeader repeats a read to which a server has responded without a leader. It keeps that
+// response unless another server has a leader.
+func preferringLeader(servers int) grpc.UnaryClientInterceptor {
+	return func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+		out, ok := reply.(proto.Message)
+		if !ok || servers < 2 || !isRead(method) || slices.ContainsFunc(opts, receivesResult) {
+			return invoke(ctx, method, req, reply, cc, opts...)
+		}
+		call := func(reply any) (leaderless bool, err error) {
+			var trailer metadata.MD
+			err = invoke(ctx, method, req, reply, cc, append(slices.Clip(opts), grpc.Trailer(&trailer))...)
+			return len(trailer.Get(convert.LeaderlessTrailer)) > 0, err
+		}
+		leaderless, err := call(reply)
+		for try, began := 1, time.Now(); leaderless && err == nil && try < 2*servers && time.Since(began) < hedgeAfter; try++ {
+			other := out.ProtoReflect().New().Interface()
+			if !backoff.Sleep(ctx, 20*time.Millisecond) { // the other connections may still be opening
+				break
+			}
+			if still, failed := call(other); !still && failed == nil {
+				proto.Reset(out)
+				proto.Merge(out, other)
+				break
+			}
+		}
+		return err
 	}
 }
 

@@ -2,6 +2,7 @@ package rpc
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"time"
 	"unicode"
@@ -67,6 +68,16 @@ func (i *interceptor) announceCAs(ctx context.Context) {
 		if err := grpc.SetTrailer(ctx, metadata.MD{convert.CATrailer: hashes}); err != nil {
 			i.cfg.Log.Debug("cannot announce the CAs", "err", err)
 		}
+	}
+}
+
+// announceLeaderless lets a user's client ask another server, because this one may be cut off.
+func (i *interceptor) announceLeaderless(ctx context.Context) {
+	if CallerOf(ctx).Role != RoleOperator {
+		return
+	}
+	if _, _, err := i.cfg.Backend.LeaderConn(ctx); errors.Is(err, forestall.ErrNoLeader) {
+		_ = grpc.SetTrailer(ctx, metadata.Pairs(convert.LeaderlessTrailer, "true")) // the response is valid without it
 	}
 }
 

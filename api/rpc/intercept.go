@@ -67,6 +67,7 @@ func (i *interceptor) unary(ctx context.Context, req any, info *grpc.UnaryServer
 		return nil, err
 	}
 	i.announceCAs(ctx)
+	i.announceLeaderless(ctx)
 	ctx, cancel := withDeadlineLimit(ctx, rule)
 	defer cancel()
 	switch conn, err := i.route(ctx, info.FullMethod, rule, req); {

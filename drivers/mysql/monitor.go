@@ -178,7 +178,7 @@ func (st status) applierFailure() string {
 	if st.applying() || st.replica["last_sql_error"] == "" {
 		return ""
 	}
-	return "the applier thread has failed: " + st.replica["last_sql_error"] + "; if the primary is lost, correct that and run START REPLICA SQL_THREAD"
+	return "the applier thread has failed: " + forestall.QuoteOutput(st.replica["last_sql_error"]) + "; if the primary is lost, correct that and run START REPLICA SQL_THREAD"
 }
 
 const errantPrefix = "errant transactions that the primary lacks: "

@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers/internal/prereq"
 	"github.com/forestall/forestall/internal/lazyregexp"
 )
@@ -180,7 +181,7 @@ func (s *server) validate(ctx context.Context, text string) error {
 	for line := range strings.Lines(fmt.Sprint(cmd.Stderr)) { // the exit status is 0 for many wrong values
 		if optionProblem.MatchString(line) {
 			_, problem, _ := strings.Cut(strings.TrimSpace(line), "[ERROR] ")
-			return fmt.Errorf("%w: %s", errInvalidOption, problem)
+			return fmt.Errorf("%w: %s", errInvalidOption, forestall.QuoteOutput(problem))
 		}
 	}
 	return err

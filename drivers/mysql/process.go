@@ -185,7 +185,7 @@ func run(cmd *exec.Cmd) error {
 	var output strings.Builder
 	cmd.Stderr = &output
 	if err := cmd.Run(); err != nil {
-		return fmt.Errorf("%s: %w: %s", filepath.Base(cmd.Path), err, summary(strings.Split(strings.TrimSpace(output.String()), "\n")))
+		return fmt.Errorf("%s: %w: %s", filepath.Base(cmd.Path), err, forestall.QuoteOutput(summary(strings.Split(strings.TrimSpace(output.String()), "\n"))))
 	}
 	return nil
 }

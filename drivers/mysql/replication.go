@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/db/binlog"
@@ -136,7 +137,7 @@ func (s *server) applyRelayLog(ctx context.Context) error {
 		case err != nil || st.applied.Contains(first.received):
 			return true, err
 		case !st.applying() && started:
-			return false, fmt.Errorf("%w: cannot apply the relay log: %s", st.whyStopped(), st.replica["last_sql_error"])
+			return false, fmt.Errorf("%w: cannot apply the relay log: %s", st.whyStopped(), forestall.QuoteOutput(st.replica["last_sql_error"]))
 		case !st.applying():
 			started = true
 			return false, s.startApplier(ctx, st)

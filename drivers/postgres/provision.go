@@ -229,7 +229,7 @@ func (s *server) initCluster(ctx context.Context, a owned.Account) error {
 	cmd.Stdin = strings.NewReader(strings.NewReplacer("${role}", s.ref.Spec.Postgres.User, "${verifier}", verifier).Replace(bootstrap))
 	out, err := cmd.CombinedOutput() // an SQL error does not change the exit status
 	if err != nil || bytes.Contains(out, []byte("ERROR:")) {
-		return fmt.Errorf("create role %s: %w: %s", s.ref.Spec.Postgres.User, cmp.Or(err, forestall.ErrRefused), errorSummary(string(out)))
+		return fmt.Errorf("create role %s: %w: %s", s.ref.Spec.Postgres.User, cmp.Or(err, forestall.ErrRefused), forestall.QuoteOutput(errorSummary(string(out))))
 	}
 	return nil
 }
@@ -307,7 +307,7 @@ func (s *server) baseBackup(ctx context.Context, a owned.Account, address, walDi
 		if ctx.Err() != nil {
 			err = ctx.Err()
 		}
-		return fmt.Errorf("pg_basebackup of %s: %w: %s", address, err, errorSummary(output))
+		return fmt.Errorf("pg_basebackup of %s: %w: %s", address, err, forestall.QuoteOutput(errorSummary(output)))
 	}
 	return nil
 }

@@ -293,7 +293,7 @@ func (s *server) rewind(ctx context.Context, diverged uint64) error {
 		return err
 	}
 	if out, err := s.command(ctx, a, "pg_rewind", "-D", s.dir.Data(), "--source-server", from, "--no-ensure-shutdown", "--progress").CombinedOutput(); err != nil {
-		err = fmt.Errorf("pg_rewind: %w: %s", err, errorSummary(string(out)))
+		err = fmt.Errorf("pg_rewind: %w: %s", err, forestall.QuoteOutput(errorSummary(string(out))))
 		if !strings.Contains(string(out), "need to copy") { // pg_rewind prints this before its first change
 			err = errors.Join(err, s.change(func(r *record) { *r = before }), durable.Remove(s.dir.savedFiles()))
 			if cause, _ := drivers.CauseOf(withCause(err)); cause != "" || !strings.Contains(string(out), "error:") {

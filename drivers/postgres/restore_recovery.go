@@ -335,7 +335,7 @@ func (j backupRecovery) admitAgent(ctx context.Context, args []string, sql strin
 	cmd.Stdin = strings.NewReader(strings.NewReplacer("${role}", spec.User, "${verifier}", verifier).Replace(readmit + sql))
 	out, err := cmd.CombinedOutput() // an SQL error does not change the exit status
 	if err != nil || bytes.Contains(out, []byte("ERROR:")) {
-		return fmt.Errorf("set up role %s: %w: %s", spec.User, cmp.Or(err, forestall.ErrRefused), errorSummary(string(out)))
+		return fmt.Errorf("set up role %s: %w: %s", spec.User, cmp.Or(err, forestall.ErrRefused), forestall.QuoteOutput(errorSummary(string(out))))
 	}
 	return nil
 }

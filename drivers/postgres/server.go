@@ -156,7 +156,7 @@ func run(cmd *exec.Cmd) (string, error) {
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	if err != nil {
-		err = fmt.Errorf("%s: %w: %s", filepath.Base(cmd.Path), err, errorSummary(stderr.String()+string(out)))
+		err = fmt.Errorf("%s: %w: %s", filepath.Base(cmd.Path), err, forestall.QuoteOutput(errorSummary(stderr.String()+string(out))))
 	}
 	return string(out), err
 }

@@ -49,6 +49,7 @@ type Driver struct {
 	tails    sync.Map // resource directory to measuredTail
 	syncs    sync.Map // resource directory to syncAttempts
 	drifts   sync.Map // resource directory to drift
+	reached  sync.Map // the addresses of the replicas that have passed reachReplicas
 	pointing sync.Map // resource directory to the last error of repoint
 
 	testWrites sync.Map // resource directory to *background.Check

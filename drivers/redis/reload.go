@@ -104,7 +104,7 @@ func (d *Driver) Reload(ctx context.Context, ref drivers.Ref) ([]forestall.Pendi
 	}
 	fillReserve(ctx, ref, p)
 	noteStaleLog(ctx, ref, p, &r)
-	unencrypted := reloadReplicationTLS(ctx, ref, p, r)
+	unencrypted := d.reloadReplicationTLS(ctx, ref, p, r)
 	if r.Source != "" {
 		d.reconnect(ctx, ref, p, &r)
 	}

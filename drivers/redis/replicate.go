@@ -136,6 +136,11 @@ func (d *Driver) join(ctx context.Context, ref drivers.Ref, p resourceDir, r *re
 	if err := from.admit(ctx, ref, c); err != nil {
 		return err
 	}
+	if s.linked && s.offset < from.offset && !r.Adopting { // the connection may be dead, and Redis would keep it for repl-timeout
+		if err := run(ctx, c, []string{"CLIENT", "KILL", "TYPE", "master"}); err != nil {
+			return err
+		}
+	}
 	return from.point(ctx, ref, r, c)
 }
 

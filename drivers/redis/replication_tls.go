@@ -13,6 +13,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/forestall/forestall/internal/lazyregexp"
+
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/internal/issued"
@@ -56,7 +58,7 @@ func applyReplicationTLS(ctx context.Context, ref drivers.Ref, r record, c *resp
 	return prereq.Field("redis.replication_tls", err)
 }
 
-func reloadReplicationTLS(ctx context.Context, ref drivers.Ref, p resourceDir, r record) error {
+func (d *Driver) reloadReplicationTLS(ctx context.Context, ref drivers.Ref, p resourceDir, r record) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*queryTimeout)
 	defer cancel()
 	c, err := connectLocal(ctx, ref, p)
@@ -64,11 +66,42 @@ func reloadReplicationTLS(ctx context.Context, ref drivers.Ref, p resourceDir, r
 		return nil // Monitor reports a server that does not respond
 	}
 	defer c.Close()
-	if err := applyReplicationTLS(ctx, ref, r, c); replicatesOverTLS(ref) && ctx.Err() == nil {
+	switch err := applyReplicationTLS(ctx, ref, r, c); {
+	case !replicatesOverTLS(ref) || ctx.Err() != nil:
+		return nil
+	case err != nil || !r.Writer:
 		return err
+	}
+	return prereq.Field("redis.replication_tls", d.reachReplicas(ctx, ref, c))
+}
+
+// reachReplicas checks once that a primary can connect to the second port of each replica. It will need
+// that port after a move, and nothing else uses it before.
+func (d *Driver) reachReplicas(ctx context.Context, ref drivers.Ref, c *resp.Conn) error {
+	text, _ := c.Text(ctx, "INFO", "replication") // the next reload repeats it
+	for _, m := range replicaAddress.FindAllStringSubmatch(text, -1) {
+		address := net.JoinHostPort(m[1], m[2])
+		if _, reached := d.reached.Load(address); reached {
+			continue
+		}
+		replica, err := dialMember(ctx, ref, address)
+		if err != nil {
+			continue // its probes report that
+		}
+		second, err := upstream{conn: replica, address: address}.replicationAddress(ctx, ref)
+		if replica.Close(); err != nil {
+			continue
+		}
+		conn, err := (&net.Dialer{Timeout: 2 * queryTimeout}).DialContext(ctx, "tcp", second)
+		if err != nil {
+			return fmt.Errorf("open the replica's TLS port between the nodes, or the group has no replica after a move: %w", err)
+		}
+		d.reached.Store(address, conn.Close())
 	}
 	return nil
 }
+
+var replicaAddress = lazyregexp.New(`(?m)^slave\d+:ip=([^,]+),port=(\d+),`)
 
 // loadIssuedPair makes the server read the node's certificate and CAs. The name of its copy changes with
 // both, so the server's setting shows what it has loaded.

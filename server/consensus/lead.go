@@ -17,6 +17,7 @@ var errTenureOver = fmt.Errorf("leadership ended: %w", forestall.ErrNotLeader)
 // tenure is one uninterrupted period of leadership. It ends with the term, or at a stall.
 type tenure struct {
 	term   uint64
+	began  time.Time
 	ctx    context.Context // cancelled when the tenure ends
 	cancel context.CancelCauseFunc
 	ready  chan struct{} // closed once a barrier of this term has been applied
@@ -85,7 +86,7 @@ func (n *Node) updateTenure(change func()) {
 		t = nil
 	}
 	if t == nil && n.leader && !n.suspended && !n.ended {
-		t = &tenure{term: n.raft.CurrentTerm(), ready: make(chan struct{})}
+		t = &tenure{term: n.raft.CurrentTerm(), began: time.Now(), ready: make(chan struct{})}
 		t.ctx, t.cancel = context.WithCancelCause(context.Background())
 		n.tenure.Store(t)
 	}

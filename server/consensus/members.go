@@ -24,10 +24,16 @@ type Server struct {
 	// Contact is the time since the server last responded to the leader. It is 0 for the
 	// leader itself, and negative if there was no response or this node is not the leader.
 	Contact time.Duration
+	// Absent is true if the server has stored no entry for a while, although it lacks some or does not
+	// respond. Only the leader knows it.
+	Absent bool
 	// WriteError is why the server cannot write its log, or empty. Only the leader knows it for
 	// other servers.
 	WriteError string
 }
+
+// absentAfter is longer than a slow write or a reconnection.
+const absentAfter = 5 * time.Second
 
 // HasState reports whether this server has ever been part of a cluster.
 func (n *Node) HasState() (bool, error) {
@@ -93,7 +99,8 @@ func (n *Node) voters() []raft.Server {
 // Servers returns the cluster's members, ordered by ID.
 func (n *Node) Servers() []Server {
 	leader, _ := n.Leader()
-	leading := n.Leading()
+	tenure := n.tenure.Load()
+	leading := tenure != nil
 	var out []Server
 	for _, s := range n.configuration().Servers {
 		v := Server{
@@ -105,8 +112,10 @@ func (n *Node) Servers() []Server {
 		}
 		if leading && v.ID == n.cfg.ID {
 			v.Contact = 0
-		} else if c, ok := n.trans.contact(s.ID); ok && leading {
-			v.Contact = time.Since(c.at)
+		} else if c, ok := n.trans.contact(s.ID); leading {
+			if v.Absent = min(time.Since(tenure.began), time.Since(c.storing)) > absentAfter; ok {
+				v.Contact = time.Since(c.at)
+			}
 		}
 		out = append(out, v)
 	}

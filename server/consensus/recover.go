@@ -1,8 +1,10 @@
 package consensus
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -11,7 +13,7 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// Members returns the latest member list stored by a stopped server.
+// Members returns the latest member list stored by a stopped server, ordered by ID.
 func Members(cfg Config) (out []Server, err error) {
 	err = offline(cfg, func(_ *machine, c *raft.Config, logs *logStore, votes *voteStore, snaps raft.SnapshotStore) error {
 		_, trans := raft.NewInmemTransport("")
@@ -21,6 +23,7 @@ func Members(cfg Config) (out []Server, err error) {
 		}
 		return err
 	})
+	slices.SortFunc(out, func(a, b Server) int { return cmp.Compare(a.ID, b.ID) })
 	return out, err
 }
 

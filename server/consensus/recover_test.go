@@ -24,7 +24,7 @@ func TestRecoverKeepsStateOfLastServer(t *testing.T) {
 				if r, err := n.Propose(t.Context(), put("east")); err != nil || r.Err != nil {
 					t.Fatal(err, r.Err)
 				}
-				n.raft.AddVoter("s2", "s2:1", 0, 0) // s2 never responds, so nothing is committed from now on
+				n.raft.AddVoter("s0", "s0:1", 0, 0) // s0 never responds, so nothing is committed from now on
 				time.Sleep(10 * time.Second)
 				if n.Leading() {
 					t.Fatal("it leads without the other")
@@ -33,7 +33,7 @@ func TestRecoverKeepsStateOfLastServer(t *testing.T) {
 				if err := stop(); err != nil {
 					t.Fatal(err)
 				}
-				if all, err := Members(cfg); err != nil || len(all) != 2 || all[1].ID != "s2" || !all[1].Voter {
+				if all, err := Members(cfg); err != nil || len(all) != 2 || all[0].ID != "s0" || !all[0].Voter {
 					t.Fatalf("%+v, %v", all, err)
 				}
 				at := before.Now().Add(time.Hour)

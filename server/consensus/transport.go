@@ -45,6 +45,9 @@ type contact struct {
 	acked     uint64 // sequence number of the latest append to which it responded in the sender's term
 	term      uint64 // the peer's current term
 	lastIndex uint64 // last index in the peer's log
+	// storing is when the peer last had the whole log, or more of it than before. A heartbeat alone
+	// needs neither its disk nor a large packet.
+	storing time.Time
 }
 
 var (
@@ -175,14 +178,20 @@ func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *
 	if t.watchdog.isStalled() {
 		return errStalled
 	}
-	number := t.sequence.Add(1)
+	number, whole := t.sequence.Add(1), uint64(0)
+	if r := t.raft.Load(); r != nil {
+		whole = r.LastIndex()
+	}
 	err := t.NetworkTransport.AppendEntries(id, t.target(id, to), req, resp)
 	t.noteWrite(id, resp.Success && req.PrevLogEntry+uint64(len(req.Entries)) > 0, err) // a heartbeat needs no disk
 	if err != nil {
 		return err
 	}
 	t.mu.Lock()
-	c := contact{at: time.Now(), acked: t.peers[id].acked, term: resp.Term, lastIndex: resp.LastLog}
+	c := contact{at: time.Now(), acked: t.peers[id].acked, term: resp.Term, lastIndex: resp.LastLog, storing: t.peers[id].storing}
+	if c.lastIndex >= whole || c.lastIndex > t.peers[id].lastIndex {
+		c.storing = c.at
+	}
 	if resp.Term == req.Term {
 		c.acked = max(c.acked, number)
 	}

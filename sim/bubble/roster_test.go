@@ -321,3 +321,96 @@ func (r *roster) converge() {
 		return slices.Equal(got, want) && absentServers(r.Cluster) == nil && r.Agreed()
 	})
 }
+
+func TestServerRejoinsEachTimeItLosesItsDataDirectory(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := serversOnly(t, Config{})
+		s := c.Server("s1")
+		for _, id := range []string{"s1.2*", "s1.3*"} {
+			s.Crash(true)
+			s.wipe()
+			c.must(os.RemoveAll(s.cfg.DataDir))
+			s.Start()
+			c.awaitMembers(id, "s2*", "s3*")
+		}
+		// After the loss of all servers, they form a new cluster with the keys that they have.
+		for _, s := range c.Servers {
+			s.Crash(true)
+			s.wipe()
+			c.must(os.RemoveAll(s.cfg.DataDir))
+		}
+		c.mu.Lock()
+		clear(c.leaders)
+		c.mu.Unlock()
+		for _, s := range c.Servers {
+			s.Start()
+		}
+		c.awaitMembers("s1.3*", "s2*", "s3*")
+	})
+}
+
+func TestClientPrefersAServerThatHasALeader(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := serversOnly(t, Config{})
+		for _, other := range []string{"s2", "s3"} {
+			c.Net.Cut("s1", other)
+			c.Net.Cut(other, "s1")
+		}
+		time.Sleep(20 * time.Second)
+		for range 6 {
+			if r := Call(c, c.API.GetStatus, &forestallpb.GetStatusRequest{}); r.GetLeader() == "" {
+				t.Errorf("the status is that of %s, which has no leader", r.GetServer())
+			}
+		}
+	})
+}
+
+// Gossip is alive, and heartbeats succeed, because neither needs the disk.
+func TestVoterThatStoresNoEntriesPutsTheQuorumAtRisk(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := serversOnly(t, Config{})
+		atRisk := func() bool { return Call(c, c.API.GetStatus, &forestallpb.GetStatusRequest{}).GetQuorumAtRisk() }
+		time.Sleep(time.Minute)
+		if atRisk() {
+			t.Error("an idle cluster is at risk")
+		}
+		follower := c.Servers[slices.IndexFunc(c.Servers, func(s *Server) bool { return s != c.Leader() })]
+		resume := follower.disk.Hang()
+		c.Token("server", "")
+		c.Until(10*time.Second, "the risk", atRisk)
+		resume()
+		c.Until(20*time.Second, "the end of the risk", func() bool { return !atRisk() })
+	})
+}
+
+func TestCloneDoesNotTakeOverWhileItsOriginalRestarts(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := serversOnly(t, Config{})
+		original := c.Servers[slices.IndexFunc(c.Servers, func(s *Server) bool { return s != c.Leader() })]
+		time.Sleep(time.Minute) // for its gossip cache
+		c.must(original.Stop())
+		clone := c.Server("clone")
+		c.Servers = c.Servers[:3]
+		t.Cleanup(func() { _ = clone.Stop() })
+		clone.cfg.ID, clone.cfg.TLSDir = original.ID, original.cfg.TLSDir
+		clone.disk, original.disk = original.disk.Crash(true), original.disk.Crash(true)
+		c.must(os.CopyFS(clone.cfg.DataDir, os.DirFS(original.cfg.DataDir)))
+		original.Start()
+		time.Sleep(20 * time.Second)
+		clone.Start()
+		c.Until(2*time.Minute, "the alert", func() bool {
+			return slices.ContainsFunc(c.State().Alerts(), func(a forestall.Alert) bool { return a.Name == "DuplicateServer" })
+		})
+		c.must(original.Stop())
+		time.Sleep(30 * time.Second)
+		original.Start()
+		time.Sleep(20 * time.Second)
+		if clone.State().Index() != 0 || !c.Agreed() {
+			t.Error("the clone has replaced its original")
+		}
+	})
+}

@@ -349,3 +349,15 @@ func TestStoredGroupSwitchesToTLSWithoutDowntime(t *testing.T) {
 		s.writeRows()
 	})
 }
+
+func TestRedisGroupReportsAReplicasBlockedTLSPort(t *testing.T) {
+	s := newSite(t, engines()[2])
+	blocked := s.hosts["w1"].Address() + ":16379"
+	s.hosts["w1"].LAN.Filter(func(p lan.Segment) bool { return p.To.String() != blocked })
+	s.apply("", false)
+	s.cli("group", "standby", "add", "db", "--environment", "west", "--detach")
+	s.until("the report", func() (bool, error) {
+		text := s.cli("group", "describe", "db")
+		return strings.Contains(text, blocked), errors.New(text)
+	})
+}

@@ -163,7 +163,8 @@ func start(t *testing.T) lab {
 	l.write("secrets/env", "API_KEY="+secret+"\n", 0o600)
 	config := l.expand("workload_user: nobody\nallow: {programs: [{dir}/bin, {pg}, /usr/bin/touch], files: [{dir}/secrets]}\n")
 	l.Cluster, err = localcluster.Up(t.Context(), localcluster.Config{
-		Bin: bin, Dir: dir, LeaseTTL: "20s", Agents: map[string]string{"e1": "east", "w1": "west"}, More: map[string]string{"e1": config, "w1": config},
+		Bin: bin, Dir: dir, LeaseTTL: "20s", Environments: []string{"east", "west", "north"},
+		Agents: map[string]string{"e1": "east", "w1": "west", "n1": "north"}, More: map[string]string{"e1": config, "w1": config},
 	})
 	t.Cleanup(l.Down)
 	l.must(err)
@@ -263,17 +264,26 @@ func TestRotationAndSwitchoverFailNoRequest(t *testing.T) {
 		t.Errorf("a restart as root was not refused: %v\n%s", err, out)
 	}
 
+	// The rotation waits for the agent of a standby that verifies its primary, but not for an idle node.
 	l.Agents["w1"].Stop(time.Minute)
+	l.Agents["n1"].Stop(time.Minute)
 	l.must(l.UntilConnected(t.Context(), time.Minute, 1))
-	t.Log(l.cli("security", "rotate"))
+	_, err := l.Security.RotateKeys(t.Context(), &pb.RotateKeysRequest{Ca: true, Gossip: true})
+	l.must(err)
+	time.Sleep(15 * time.Second)
+	if status := l.cli("security", "status"); !strings.Contains(status, "the agent on w1") {
+		t.Errorf("the rotation does not wait for w1:\n%s", status)
+	}
+	l.must(l.Agents["w1"].Start())
+	l.until("key rotation completed", func() string { return l.cli("events") })
 	for _, name := range []string{"ca.crt", "gossip.key"} {
-		if now := l.read("trust/s1/" + name); now != l.read("e1/tls/"+name) || strings.Contains(now, l.read("w1/tls/"+name)) {
+		if now := l.read("trust/s1/" + name); now != l.read("e1/tls/"+name) || strings.Contains(now, l.read("n1/tls/"+name)) {
 			t.Errorf("%s was not replaced", name)
 		}
 	}
-	l.must(l.Agents["w1"].Start())
+	l.must(l.Agents["n1"].Start())
 	for _, name := range []string{"ca.crt", "gossip.key"} {
-		l.until(l.read("trust/s1/"+name), func() string { return l.read("w1/tls/" + name) })
+		l.until(l.read("trust/s1/"+name), func() string { return l.read("n1/tls/" + name) })
 	}
 	l.until(l.read("e1/workload/server.pem"), func() string { return l.read("e1/resources/orders-1/run/server.pem") })
 

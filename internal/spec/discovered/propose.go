@@ -188,6 +188,9 @@ func PortsOf(spec forestall.GroupSpec, resources []forestall.Resource) (ports []
 	for _, r := range resources {
 		ports = append(ports, portOf(r.Address))
 	}
+	if r := spec.Redis; r != nil && r.Port != 0 && r.ReplicationTLS == forestall.TLSIssued {
+		ports = append(ports, r.Port+10000) // for its replicas
+	}
 	return append(ports, serverPort(spec))
 }
 

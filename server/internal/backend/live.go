@@ -85,7 +85,7 @@ func (l live) Servers() []rpc.Server {
 		if m.WriteError != "" {
 			sv.Healthy = new(false)
 		} else if leader == l.replica.ID { // only the leader measures contact with the followers
-			sv.Healthy = new(alive && m.Contact >= 0 && m.Contact < healthyContact)
+			sv.Healthy = new(alive && !m.Absent && m.Contact >= 0 && m.Contact < healthyContact)
 		}
 		if m.ID == l.replica.ID {
 			sv.LastIndex = l.raft.Stats().LastIndex

@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"time"
@@ -17,6 +18,24 @@ import (
 // addresses. Each server therefore finds the members that have moved without a quorum.
 
 const locateEvery = 500 * time.Millisecond
+
+// twin is a second address at which a member responds. That lasts a few seconds if the member has moved
+// within one host. Otherwise it is a copy, which is ignored for as long as it runs.
+type twin struct {
+	address string
+	since   time.Time
+	isCopy  bool
+}
+
+const copyAfter = 30 * time.Second
+
+// copyOf returns the address of a member's running copy, or "".
+func (ms *Members) copyOf(id forestall.ServerID) string {
+	if stored, ok := ms.twins.Load(id); ok && stored.(twin).isCopy {
+		return stored.(twin).address
+	}
+	return ""
+}
 
 // Locate implements consensus.Config.Locate.
 func (ms *Members) Locate(id forestall.ServerID) string {
@@ -56,6 +75,12 @@ func (ms *Members) announced() map[forestall.ServerID]gossip.Member {
 // locateServer accepts the address that gossip announces for m if m's certificate is there.
 func (ms *Members) locateServer(ctx context.Context, m consensus.Server, announced gossip.Member) {
 	address := announced.Tags[gossip.TagAPI]
+	stored, _ := ms.twins.Load(m.ID)
+	other, _ := stored.(twin)
+	if other.address != address {
+		other = twin{}
+		ms.twins.Delete(m.ID)
+	}
 	switch {
 	case m.Previous == "" && (address == "" || address == m.Address):
 		ms.located.Delete(m.ID) // the member list is current
@@ -64,8 +89,12 @@ func (ms *Members) locateServer(ctx context.Context, m consensus.Server, announc
 		if ms.verify(ctx, m) != nil {
 			ms.located.Delete(m.ID)
 		}
+	case other.isCopy: // the two must not alternate as one Raft member
 	case announced.Ambiguous && ms.verify(ctx, m) == nil:
-		// A copy of the server is running. The two must not alternate as one Raft member.
+		if ms.verify(ctx, consensus.Server{ID: m.ID, Address: address}) == nil {
+			since := cmp.Or(other.since, time.Now())
+			ms.twins.Store(m.ID, twin{address, since, time.Since(since) > copyAfter})
+		}
 	case ms.verify(ctx, consensus.Server{ID: m.ID, Address: address}) == nil:
 		ms.Log.Info("a server has a new address", "peer", m.ID, "from", m.Address, "to", address)
 		ms.located.Store(m.ID, address)

@@ -44,6 +44,7 @@ type Members struct {
 
 	skews   skews
 	located sync.Map                           // verified addresses of the servers that have moved, by ID
+	twins   sync.Map                           // twin, by ID
 	removed atomic.Bool                        // this server was removed from the cluster
 	denied  atomic.Bool                        // a member rejects this server as removed
 	initial atomic.Pointer[[]consensus.Server] // the initial member list

@@ -203,7 +203,7 @@ func (ms *Members) WatchRemoval(ctx context.Context) error {
 // log is behind. A leader asks only the members that reject its log, and knows the member list best.
 func (ms *Members) isRemoved(ctx context.Context) (removed, denied bool) {
 	leader, _ := ms.Raft.Leader()
-	if leader != "" && leader != ms.ID {
+	if leader != "" && leader != ms.ID && !ms.denied.Load() {
 		return false, false
 	}
 	removed = leader == "" && ms.removed.Load() // keep the last result if no server with a leader responds

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -19,16 +20,13 @@ import (
 // (docs/adr/0380). The roster mirrors that list in the replicated state, and adds what Raft
 // does not know: which installation each member is.
 
-const (
-	rosterPrefix = "server/"
-	// absentAfter is how long a member may not respond to the leader before it counts as absent.
-	absentAfter = 5 * time.Second
-)
+const rosterPrefix = "server/"
 
 // rosterEntry is the replicated record of a server ID.
 type rosterEntry struct {
-	Member bool `json:"member,omitempty"`
-	Voter  bool `json:"voter,omitempty"`
+	Member  bool   `json:"member,omitempty"`
+	Voter   bool   `json:"voter,omitempty"`
+	Address string `json:"address,omitempty"`
 	// Installation is the key ID of the member's certificate. It is set once the member has stored
 	// the log, so a server without Raft state cannot be that installation.
 	Installation string `json:"installation,omitempty"`
@@ -75,7 +73,9 @@ func (ms *Members) updateRoster(ctx context.Context) {
 	for _, m := range members {
 		was := entryOf(s, m.ID)
 		now := was
-		now.Member, now.Voter = true, m.Voter
+		if now.Member, now.Voter = true, m.Voter; m.Previous == "" && m.Located() {
+			now.Address = m.Address
+		}
 		if now.Installation == "" {
 			now.Installation = ms.installationAt(ctx, m)
 		}
@@ -83,7 +83,7 @@ func (ms *Members) updateRoster(ctx context.Context) {
 		if len(records) == 0 { // the first roster of a cluster changes nothing
 			event = ""
 		}
-		if key := rosterPrefix + string(m.ID); now.Member != was.Member || now.Voter != was.Voter || now.Installation != was.Installation {
+		if key := rosterPrefix + string(m.ID); !reflect.DeepEqual(now, was) {
 			put(key, s.SecurityRecord(key).Index, now, event, message)
 		}
 	}
@@ -119,6 +119,8 @@ func describeChange(m consensus.Server, was, now rosterEntry, members []consensu
 		event, message = "server.demoted", "is unreachable, and has no vote until it returns"
 	case !was.Member:
 		event, message = "server.added", "was added at "+m.Address
+	case was.Address != "" && now.Address != was.Address:
+		event, message = "server.moved", "has moved from "+was.Address+" to "+now.Address
 	default:
 		return "", ""
 	}
@@ -135,7 +137,7 @@ func countVoters(members []consensus.Server) string {
 	return fmt.Sprintf("voters: %d of %d", voters, len(members))
 }
 
-func responds(m consensus.Server) bool { return m.Contact >= 0 && m.Contact < absentAfter }
+func responds(m consensus.Server) bool { return m.Contact >= 0 && !m.Absent }
 
 // installationAt returns the key ID of the server that replicates the log as m, or "" if none does.
 func (ms *Members) installationAt(ctx context.Context, m consensus.Server) string {
@@ -154,11 +156,17 @@ func (ms *Members) installationAt(ctx context.Context, m consensus.Server) strin
 
 func (ms *Members) ownInstallation() string { return tlsx.KeyID(ms.Keys.Identity.Certificate().Leaf) }
 
-// Alerts names the members that do not take part in the quorum. Only the leader calls it.
+// Alerts names the members that do not take part in the quorum, and those that run twice. Only the leader calls it.
 func (ms *Members) Alerts() (alerts []forestall.Alert) {
 	members := ms.Raft.Servers()
 	for _, m := range members {
-		if m.WriteError == "" && (!m.Voter || !responds(m)) { // ServerCannotWrite covers the others
+		if address := ms.copyOf(m.ID); address != "" {
+			alerts = append(alerts, forestall.Alert{
+				Name: "DuplicateServer", Severity: "critical", Subject: string(m.ID),
+				Summary: fmt.Sprintf("a copy of server %s runs at %s, and is ignored; stop it, and empty its data_dir and tls_dir", m.ID, address),
+			})
+		}
+		if m.WriteError == "" && (!m.Voter || m.Absent) { // ServerCannotWrite covers the others
 			alerts = append(alerts, forestall.Alert{
 				Name: "ServerAbsent", Severity: "warning", Subject: string(m.ID),
 				Summary: fmt.Sprintf("server %s at %s is not voting; start it and check its log, or if it is permanently lost, run: forestall server remove %[1]s", m.ID, m.Address),

@@ -12,7 +12,7 @@ import (
 // Quorum counts the voters, and records whether there is a leader.
 type Quorum struct {
 	voters     int
-	alive      int // voters that are alive in gossip and able to write
+	alive      int // voters that are alive in gossip and store entries
 	unwritable int
 	hasLeader  bool
 }
@@ -28,7 +28,7 @@ func (rep *Replica) Quorum() Quorum {
 		q.voters++
 		if m.WriteError != "" {
 			q.unwritable++
-		} else if rep.Alive(m.ID) {
+		} else if rep.Alive(m.ID) && !m.Absent {
 			q.alive++
 		}
 	}
@@ -40,7 +40,7 @@ func (rep *Replica) Quorum() Quorum {
 func (rep *Replica) voters() (all []scheduler.Voter) {
 	for _, m := range rep.Raft.Servers() {
 		if m.Voter && rep.FailureDomain != nil {
-			all = append(all, scheduler.Voter{ID: m.ID, Host: peers.Host(m.Address), Domain: rep.FailureDomain(m.ID), Alive: m.WriteError == "" && rep.Alive(m.ID)})
+			all = append(all, scheduler.Voter{ID: m.ID, Host: peers.Host(m.Address), Domain: rep.FailureDomain(m.ID), Alive: m.WriteError == "" && !m.Absent && rep.Alive(m.ID)})
 		}
 	}
 	return all

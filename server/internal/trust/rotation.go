@@ -140,6 +140,8 @@ func (rot *Rotation) progress(ctx context.Context, r keyring.Ring) (p rotationPr
 		if generation, _ := rot.Agents.SecurityOf(n.ID); generation != r.Generation {
 			if p.behind = append(p.behind, n.ID); rot.Agents.Connected(n.ID) {
 				connected = append(connected, string(n.ID))
+			} else if id := rot.verifyingStandbyOn(n.ID); id != "" && r.Step == keyring.Distribute && len(r.CAs) > 1 {
+				p.waiting = append(p.waiting, fmt.Sprintf("the agent on %s (offline, and its standby %s needs the new CA: start the agent, or remove the standby)", n.ID, id))
 			}
 		}
 	}
@@ -166,6 +168,19 @@ func (rot *Rotation) progress(ctx context.Context, r keyring.Ring) (p rotationPr
 		p.waiting = append(p.waiting, "the end of the grace period at "+r.Wait.Format(time.RFC3339))
 	}
 	return p
+}
+
+// verifyingStandbyOn returns a standby that may be running and would reject its primary's next certificate, or "".
+func (rot *Rotation) verifyingStandbyOn(node forestall.NodeID) forestall.ResourceID {
+	state := rot.Raft.State()
+	for _, r := range state.ResourcesOn(node) {
+		g, _ := state.Group(r.Group)
+		issued := specref.DatabaseTLSOf(g.Spec).Issued || g.Spec.Redis != nil && g.Spec.Redis.ReplicationTLS == forestall.TLSIssued
+		if issued && r.Role == forestall.RoleStandby && r.Health != forestall.HealthFailed && !r.Stopped {
+			return r.ID
+		}
+	}
+	return ""
 }
 
 func (rot *Rotation) keysOf(ctx context.Context, m consensus.Server) (*forestallpb.GetServerKeysResponse, error) {

@@ -5,7 +5,6 @@ import (
 	"bytes"
 	"cmp"
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -41,12 +40,12 @@ func archiveKeys(config string) ([]byte, error) {
 	var archive bytes.Buffer
 	w := tar.NewWriter(&archive)
 	err = errors.Join(addTree(w, config), addTree(w, dir))
-	for n := 2; err == nil; n++ { // a server that has rejoined under a new ID keeps its current keys here
-		successor := filepath.Join(server.DataDir, fmt.Sprintf("%s.%d", server.ID, n), "tls")
-		if !tlsx.HasIdentity(successor) {
-			break
+	entries, _ := os.ReadDir(server.DataDir)
+	for _, e := range entries { // a server that has rejoined under a new ID keeps its current keys here, or links to tls_dir
+		successor := filepath.Join(server.DataDir, e.Name(), "tls")
+		if info, missing := os.Lstat(successor); missing == nil && info.IsDir() && strings.HasPrefix(e.Name(), server.ID+".") && tlsx.HasIdentity(successor) {
+			err = errors.Join(err, addTree(w, successor))
 		}
-		err = addTree(w, successor)
 	}
 	if err = errors.Join(err, w.Close()); err != nil {
 		return nil, err
