@@ -92,7 +92,7 @@ func median(all []time.Duration) float64 {
 	return all[len(all)/2].Seconds() * 1000
 }
 
-// BenchmarkTLS reports the medians of one client's synchronous commits, and of its pause in six switchovers.
+// BenchmarkTLS reports the medians of one client's synchronous commits, and of its pause in 16 switchovers.
 func BenchmarkTLS(b *testing.B) {
 	for _, e := range engines() {
 		for _, mode := range []string{"disable", "issued"} {
@@ -106,12 +106,13 @@ func BenchmarkTLS(b *testing.B) {
 				s.createTable()
 				write := s.writer()
 				var commits, pauses []time.Duration
-				for round := range 6 {
+				for round := range 16 {
 					for range 500 {
 						began := time.Now()
 						s.must(write(b.Context()))
 						commits = append(commits, time.Since(began))
 					}
+					time.Sleep(time.Duration(round*7%16) * time.Second / 16) // covers every phase of the servers' periodic work
 					pauses = append(pauses, s.switchoverPause(write, []string{"w1", "e1"}[round%2]))
 				}
 				b.Log(pauses)
