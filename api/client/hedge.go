@@ -5,13 +5,12 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/internal/backoff"
-
-	"google.golang.org/grpc"
-	"google.golang.org/protobuf/proto"
 )
 
 // hedgeAfter is far longer than a read takes, and leaves the CLI time for several servers.

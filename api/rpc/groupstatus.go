@@ -8,12 +8,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/forestall/forestall/internal/spec/specref"
-
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/spec/specdiff"
+	"github.com/forestall/forestall/internal/spec/specref"
 )
 
 // ProtectionReporter is a Backend that can tell whether groups would survive the loss

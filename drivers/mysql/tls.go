@@ -13,9 +13,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/forestall/forestall/drivers/internal/adoption"
-
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/drivers/internal/adoption"
 	"github.com/forestall/forestall/drivers/internal/issued"
 	"github.com/forestall/forestall/drivers/internal/prereq"
 )

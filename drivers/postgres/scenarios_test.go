@@ -677,7 +677,7 @@ func TestPrepareReportsEachSwitchoverBlocker(t *testing.T) {
 		out.Spec.Postgres = &spec
 		return out
 	}
-	if got := vetoes(with(check, "${group}", "${resource}")); !strings.Contains(got, "exit status 3") || !strings.HasSuffix(got, "month end of pg-1") {
+	if got := vetoes(with(check, "${group}", "${resource}")); !strings.Contains(got, "exit status 3") || !strings.HasSuffix(got, forestall.QuoteOutput("month end of pg-1")) {
 		t.Errorf("got %q", got)
 	}
 	if got := vetoes(with(check, "another")); got != "" {

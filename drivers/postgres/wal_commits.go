@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"slices"
+	"strconv"
 	"time"
 )
 
@@ -48,7 +49,13 @@ func (w *walReader) clientCommits(ctx context.Context, from uint64, own []relati
 		case kind.manager == heap && operation != inPlace, kind.manager == heap2 && operation == multiInsert:
 			ours[xid] = (soFar || !seen) && slices.Contains(own, firstRelation(record))
 		case kind.manager == message:
-			ours[xid] = (soFar || !seen) && bytes.HasSuffix(record, []byte("\x00forestall\x00"))
+			// A test commit names its transaction, because the message is in a subtransaction. Earlier releases sent no text.
+			_, text, isOurs := bytes.Cut(mainData(record), []byte("\x00forestall\x00"))
+			if top, err := strconv.ParseUint(string(text), 10, 64); isOurs && err == nil {
+				xid, text = uint32(top), nil
+				soFar, seen = ours[xid]
+			}
+			ours[xid] = (soFar || !seen) && isOurs && len(text) == 0
 		case kind.manager == transactionManager && (operation == commit || operation == prepare || operation == commitPrepared):
 			if delete(ours, xid); lsn <= from || soFar && operation == commit {
 				continue

@@ -13,14 +13,13 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/forestall/forestall/internal/lazyregexp"
-
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/internal/issued"
 	"github.com/forestall/forestall/drivers/internal/prereq"
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/db/resp"
+	"github.com/forestall/forestall/internal/lazyregexp"
 )
 
 // With redis.replication_tls, a server has a second port for its replicas. The driver opens it at run time

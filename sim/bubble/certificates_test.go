@@ -12,14 +12,13 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/forestall/forestall/internal/net/tlsx"
-	"github.com/forestall/forestall/server/port"
-
 	"github.com/forestall/forestall/agent"
 	"github.com/forestall/forestall/api/forestall"
 	pb "github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/net/expiry"
+	"github.com/forestall/forestall/internal/net/tlsx"
 	"github.com/forestall/forestall/probes"
+	"github.com/forestall/forestall/server/port"
 )
 
 func TestApprovedCommandRenewsCertificateOfCrossSiteGroup(t *testing.T) {

@@ -3,9 +3,8 @@ package diagnose
 import (
 	"strings"
 
-	"github.com/forestall/forestall/internal/spec/specref"
-
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/spec/specref"
 )
 
 // ChangeSpec returns the remedy for a warning that a change of a group's spec resolves.

@@ -28,6 +28,11 @@ func DatabaseTLSOf(spec forestall.GroupSpec) DatabaseTLS {
 	return DatabaseTLS{}
 }
 
+// ReplicatesWithIssuedTLS reports whether standbys verify their source against the cluster's CA.
+func ReplicatesWithIssuedTLS(spec forestall.GroupSpec) bool {
+	return DatabaseTLSOf(spec).Issued || spec.Redis != nil && spec.Redis.ReplicationTLS == forestall.TLSIssued
+}
+
 func settingOf(settings map[string]string, name string) string {
 	for key, value := range settings {
 		if strings.EqualFold(strings.ReplaceAll(key, "-", "_"), name) {

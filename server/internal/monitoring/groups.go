@@ -6,10 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/forestall/forestall/internal/spec/specref"
-
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/internal/install/diagnose"
+	"github.com/forestall/forestall/internal/spec/specref"
 	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/groupstatus"

@@ -10,14 +10,13 @@ import (
 	"strings"
 	"time"
 
-	"github.com/forestall/forestall/internal/spec/specref"
-
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/api/rpc"
 	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/internal/net/tlsx"
+	"github.com/forestall/forestall/internal/spec/specref"
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/agentlink"
@@ -175,8 +174,7 @@ func (rot *Rotation) verifyingStandbyOn(node forestall.NodeID) forestall.Resourc
 	state := rot.Raft.State()
 	for _, r := range state.ResourcesOn(node) {
 		g, _ := state.Group(r.Group)
-		issued := specref.DatabaseTLSOf(g.Spec).Issued || g.Spec.Redis != nil && g.Spec.Redis.ReplicationTLS == forestall.TLSIssued
-		if issued && r.Role == forestall.RoleStandby && r.Health != forestall.HealthFailed && !r.Stopped {
+		if specref.ReplicatesWithIssuedTLS(g.Spec) && r.Role == forestall.RoleStandby && r.Health != forestall.HealthFailed && !r.Stopped {
 			return r.ID
 		}
 	}
@@ -259,7 +257,7 @@ func (rot *Rotation) SyncKeys(c rpc.Caller, workloadRequest []byte) (*forestallp
 	var former []string // a resource keeps its address for a while after its node has got another
 	for _, resource := range state.ResourcesOn(n.ID) {
 		g, _ := state.Group(resource.Group)
-		if host, _, _ := net.SplitHostPort(resource.Address); host != "" && host != n.Address && specref.DatabaseTLSOf(g.Spec).Issued && !slices.Contains(former, host) {
+		if host, _, _ := net.SplitHostPort(resource.Address); host != "" && host != n.Address && specref.ReplicatesWithIssuedTLS(g.Spec) && !slices.Contains(former, host) {
 			former = append(former, host)
 		}
 	}
