@@ -240,7 +240,7 @@ func badAgents(t *testing.T, c *localcluster.Cluster) {
 	})
 	c.Agents["e1"].Stop(5 * time.Second)
 	runWithoutChanges(t, c, "an agent on another node's data directory", func(t *testing.T) {
-		checkRejected(t, runUntilExit(t, c, "forestall-agent", config(t, c, "e1", "node: e1", "node: w1")), 1, filepath.Join(c.Dir, "e1"), `belongs to node "e1"`, `"w1"`)
+		checkRejected(t, runUntilExit(t, c, "forestall-agent", config(t, c, "e1", "node: e1", "node: w1")), 1, filepath.Join(c.Dir, "e1"), "belongs to node e1", "node is w1")
 	})
 	runWithoutChanges(t, c, "an agent that has joined, with another cluster's token", func(t *testing.T) {
 		token := filepath.Join(t.TempDir(), "token")
@@ -270,7 +270,7 @@ func badServers(t *testing.T, c *localcluster.Cluster) {
 	c.Server("s3").Stop(5 * time.Second) // a running server holds the directory's lock, which is checked before its owner
 	runWithoutChanges(t, c, "a server on another server's data directory", func(t *testing.T) {
 		text := elsewhere(t, "s3", "id: s3", "id: s2", filepath.Join(c.Dir, "trust", "s3"), filepath.Join(c.Dir, "trust", "s2"))
-		checkRejected(t, runUntilExit(t, c, "forestall-server", text), 1, filepath.Join(c.Dir, "s3"), "belongs to server s3", "server s2", "directory of its own")
+		checkRejected(t, runUntilExit(t, c, "forestall-server", text), 1, filepath.Join(c.Dir, "s3"), "belongs to server s3", "id is s2", "directory of its own")
 	})
 	if err := c.Server("s3").Start(); err != nil {
 		t.Fatal(err)
