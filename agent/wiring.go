@@ -137,6 +137,9 @@ func (a *Agent) newRunner(leases *lease.Keeper) (*act.Runner, error) {
 		Remedy: a.runRemedy, AwaitSecrets: a.secrets.Await,
 		// a.watchers is not set yet, because the watchers need the runner.
 		DataDir: func(id forestall.ResourceID) string { return a.watchers.DataDir(id) },
+		AddressOf: func(ctx context.Context, id forestall.ResourceID, reported string) string {
+			return a.watchers.AddressOf(ctx, id, reported)
+		},
 	})
 }
 

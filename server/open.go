@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
@@ -163,6 +164,7 @@ func (s *Server) assemble() (err error) {
 	s.rotation = &trust.Rotation{
 		ID: cfg.ID, Keys: s.keys, Raft: s.node, Peers: s.peers, Agents: s.replica.Agents, Lacking: s.federation.Lacking, ExposedTo: s.members.ExposedTo,
 		RequiresApproval: s.approvals.ApprovalRequired, OIDCIssuer: cfg.OIDC.Issuer, Log: log,
+		Alive: func(id forestall.NodeID) bool { n, _ := s.replica.Evidence.Node(id, time.Now()); return n.Alive },
 	}
 	return nil
 }

@@ -65,6 +65,8 @@ type Config struct {
 	Remedy func(ctx context.Context, args []string, user string) (string, error)
 	// DataDir, if set, returns the data directory that a resource's driver reports, or "".
 	DataDir func(forestall.ResourceID) string
+	// AddressOf, if set, returns the address on which a running resource listens, given the one that its driver reports.
+	AddressOf func(ctx context.Context, id forestall.ResourceID, reported string) string
 	// AwaitSecrets, if set, waits briefly until the node has the generated secrets of a spec.
 	AwaitSecrets func(context.Context, forestall.GroupSpec) error
 	// Restrict, if set, adapts a spec to the node. With an error, the node forbids the
@@ -357,6 +359,9 @@ func (r *Runner) do(ctx context.Context, t forestall.Task) forestall.TaskResult 
 	}
 	got, err := verb(vctx, ref)
 	if err == nil {
+		if t.Verb == forestall.VerbActivate && r.cfg.AddressOf != nil { // a standby may have been running since before a change
+			got.Address = r.cfg.AddressOf(ctx, t.Resource, got.Address)
+		}
 		return Result(got, nil)
 	}
 	switch {

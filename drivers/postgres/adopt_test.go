@@ -252,6 +252,7 @@ func TestReleasedPrimaryIsAdoptedWithoutRestart(t *testing.T) {
 	b := newBench(t)
 	one := b.Ref("pg-1", 1)
 	one.Host = "127.0.0.2" // an adoption rejects a server that listens only on localhost
+	one.Spec.Postgres.Settings = map[string]string{"shared_buffers": "16MB", "work_mem": "5MB"}
 	b.Do(t, (*Driver).Provision, one)
 	_, port, err := split(b.Do(t, (*Driver).Activate, one).Address)
 	noError(t, err)
@@ -268,6 +269,10 @@ func TestReleasedPrimaryIsAdoptedWithoutRestart(t *testing.T) {
 	}
 	b.Do(t, (*Driver).Activate, again)
 	must(t, again, "CREATE TABLE t ()")
+	// A standby gets its primary's settings that way.
+	a, err := accountOf(again.Spec.Postgres)
+	noError(t, err)
+	noError(t, filesIn(dirOf(one).Data()).edit(a, func(settings, _ map[string]string) { delete(settings, "work_mem") }))
 }
 
 func TestReleaseKeepsSessionsAndPrimaryRestartsWritable(t *testing.T) {

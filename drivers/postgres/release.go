@@ -221,6 +221,9 @@ func (s *server) keepInclude(a owned.Account) error {
 		text, err = os.ReadFile(files.main)
 		return err
 	})
+	if err == nil {
+		err = a.Own(filepath.Join(s.dir.Conf(), ourConf)) // a later adoption edits only that user's files
+	}
 	if err != nil {
 		return err
 	}

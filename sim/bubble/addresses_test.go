@@ -191,6 +191,36 @@ func TestAgentRestartsAtNewAddress(t *testing.T) {
 	})
 }
 
+func TestPromotedStandbyKeepsTheAddressOnWhichItListens(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := upWithWrites(t)
+		spec := database("db")
+		spec.Policy.Autonomy, spec.Standbys = forestall.Auto, []forestall.StandbyRule{{Environment: "west", When: forestall.StandbyWhen{Always: true}}}
+		placed(c, spec)
+		var standby forestall.Resource
+		c.Until(time.Minute, "a standby", func() bool {
+			for _, r := range c.State().ResourcesOf("db") {
+				if r.State() == forestall.Standby {
+					standby = r
+				}
+			}
+			return standby.ID != "" && c.Group("db").Operation == ""
+		})
+		a := c.On(standby.Node)
+		c.must(a.Stop())
+		moveAgent(a, "renumbered")
+		a.Driver.Readdress(a.Config.Address)
+		a.Start()
+		time.Sleep(20 * time.Second)
+		Call(c, c.API.StartOperation, &forestallpb.StartOperationRequest{Group: "db", Kind: "switchover", Destination: string(standby.ID), Reason: "test"})
+		ended(c, "db", forestall.Switchover, time.Minute)
+		if got := c.Group("db").Route.Endpoints[0]; got.Resource != standby.ID || got.Address != standby.Address {
+			t.Errorf("the route leads to %+v, but %s listens on %s", got, standby.ID, standby.Address)
+		}
+	})
+}
+
 // Without a witness, the federation log has no quorum until the other datacenter finds the
 // servers at their new addresses.
 func TestFederationFindsServersAtNewAddresses(t *testing.T) {

@@ -2,6 +2,7 @@ package bubble
 
 import (
 	"bytes"
+	"errors"
 	"os"
 	"slices"
 	"strings"
@@ -11,6 +12,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestall"
 	pb "github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/net/tlsx"
@@ -105,5 +107,46 @@ func TestKeyRotationResumesAfterCrashInEachStep(t *testing.T) {
 		c.must(server.Join(t.Context(), s.cfg, c.dialing("s4")...))
 		s.Start()
 		c.Until(time.Minute, "the new server", func() bool { return s.State().ClusterID() != "" })
+	})
+}
+
+// Its router would reject the databases' new certificates.
+func TestCARotationWaitsForANodeThatOnlyTheServersCannotReach(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := Up(t, Config{})
+		between := func(change func(from, to string)) {
+			for _, s := range c.Servers {
+				change("west-2", string(s.ID))
+				change(string(s.ID), "west-2")
+			}
+		}
+		between(c.Net.Cut)
+		time.Sleep(30 * time.Second)
+		Call(c, c.API.Security.RotateKeys, &pb.RotateKeysRequest{Ca: true})
+		time.Sleep(30 * time.Second)
+		if status := securityStatus(c); !strings.Contains(status.String(), "the agent on west-2") {
+			t.Fatalf("the rotation does not wait: %v", status)
+		}
+		between(c.Net.Heal)
+		c.Until(time.Minute, "the rotation", func() bool { return securityStatus(c).GetRotation() == "" })
+	})
+}
+
+func TestTLSChangeIsRefusedWhileAMembersAgentIsDisconnected(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := Up(t, Config{})
+		spec := database("db")
+		spec.Driver, spec.Process, spec.Probes, spec.Postgres = "postgres", nil, nil, &forestall.PostgresSpec{PasswordFile: missingFile, TLS: "disable"}
+		id := placed(c, spec)
+		primary, _ := c.State().Resource(id)
+		c.must(c.On(primary.Node).Stop())
+		time.Sleep(time.Second)
+		spec.Postgres.TLS = forestall.TLSIssued
+		_, err := Try(c, c.API.ApplyGroup, &pb.ApplyGroupRequest{Spec: mustOpen(convert.Message(spec, &pb.GroupSpec{}))})
+		if !errors.Is(err, forestall.ErrRefused) || !strings.Contains(err.Error(), string(primary.Node)) {
+			t.Errorf("got %v", err)
+		}
 	})
 }

@@ -139,6 +139,16 @@ func (s *Set) ReloadNow(group forestall.GroupID) {
 	s.CheckNow(func(r forestall.Resource) bool { return r.Group == group })
 }
 
+// AddressOf corrects the address that a driver has reported for a running resource; see staysAtOldAddress.
+func (s *Set) AddressOf(ctx context.Context, id forestall.ResourceID, reported string) string {
+	if w := s.running.Get(string(id)); w != nil {
+		if r := w.assigned().Resource; w.staysAtOldAddress(ctx, r, reported) {
+			return r.Address
+		}
+	}
+	return reported
+}
+
 // DataDir returns the data directory that a resource's driver reports, or "".
 func (s *Set) DataDir(id forestall.ResourceID) string {
 	w := s.running.Get(string(id))

@@ -151,7 +151,7 @@ func (w *Watcher) check(ctx context.Context) {
 	seen.Epoch, seen.Glass = w.cfg.Epochs.Highest(as.Resource.Group), w.cfg.Epochs.BreakGlass(ctx, as.Resource.Group, w.id)
 	seen.Granted = w.cfg.Granted(as.Resource.Group, seen.Epoch)
 	seen.CPU, seen.CPUs = w.cfg.CPUs(w.id)
-	if seen.Address == "" || w.staysAtOldAddress(ctx, as.Resource, seen) {
+	if seen.Address == "" || seen.Running == "yes" && w.staysAtOldAddress(ctx, as.Resource, seen.Address) {
 		seen.Address = as.Resource.Address
 	}
 	seen.Config = w.reloader.report(seen, before.Ended, as.EncodedSpec())
@@ -274,15 +274,15 @@ func (w *Watcher) Target() collect.Target {
 // staysAtOldAddress reports whether a running resource has not followed a change of the node's
 // address. Drivers derive a resource's address from the node's, but a process that was started
 // before the change may listen only on the old one.
-func (w *Watcher) staysAtOldAddress(ctx context.Context, r forestall.Resource, seen forestall.Observed) bool {
-	was, _, _ := net.SplitHostPort(r.Address)
-	now, _, _ := net.SplitHostPort(seen.Address)
-	if was == "" || was == now || now != w.cfg.Address || seen.Running != "yes" || r.Phase != forestall.Steady {
+func (w *Watcher) staysAtOldAddress(ctx context.Context, r forestall.Resource, reported string) bool {
+	was, formerPort, _ := net.SplitHostPort(r.Address)
+	now, port, _ := net.SplitHostPort(reported)
+	if was == "" || was == now || now != w.cfg.Address || port != formerPort {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
 	defer cancel()
-	conn, err := w.cfg.Dial.Connect(ctx, seen.Address)
+	conn, err := w.cfg.Dial.Connect(ctx, reported)
 	if err == nil {
 		_ = conn.Close() // nothing was sent
 	}

@@ -11,7 +11,10 @@ import (
 	"os/exec"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
+
+	"github.com/forestall/forestall/internal/net/tlsx"
 )
 
 // CheckProgram returns an error if a server program was evidently built without TLS. A program that is
@@ -33,7 +36,8 @@ func CheckProgram(program string) error {
 	return nil
 }
 
-// Served returns the certificate of the running server on a port of this host, or nil if it offers no TLS.
+// Served returns the certificate of the running server on a port of this host. It returns nil if the server offers
+// no TLS, or still has an issued certificate from before a release.
 // begin speaks the server's protocol up to the handshake, and reports whether that follows.
 func Served(ctx context.Context, host string, port int, begin func(net.Conn) (bool, error)) (*x509.Certificate, error) {
 	const within = 2 * time.Second
@@ -58,7 +62,10 @@ func Served(ctx context.Context, host string, port int, begin func(net.Conn) (bo
 	if err := secure.HandshakeContext(ctx); err != nil {
 		return nil, err
 	}
-	return secure.ConnectionState().PeerCertificates[0], nil
+	if own := secure.ConnectionState().PeerCertificates[0]; !strings.HasPrefix(own.Issuer.CommonName, tlsx.CANamePrefix) {
+		return own, nil
+	}
+	return nil, nil
 }
 
 // ErrOwnCertificate means that clients may verify the certificate that an issued one would replace.

@@ -42,6 +42,9 @@ type CA struct {
 	key     crypto.Signer
 }
 
+// CANamePrefix precedes the cluster's name in the common name of its CAs.
+const CANamePrefix = "Forestall CA of "
+
 // NewCA makes a certificate authority with a fresh ECDSA P-256 key.
 func NewCA(cluster string) (*CA, error) {
 	if !validName(cluster) {
@@ -58,7 +61,7 @@ func NewCA(cluster string) (*CA, error) {
 	now := time.Now()
 	t := &x509.Certificate{
 		SerialNumber: serial,
-		Subject:      pkix.Name{CommonName: "Forestall CA of " + cluster},
+		Subject:      pkix.Name{CommonName: CANamePrefix + cluster},
 		NotBefore:    now.Add(-skew), NotAfter: now.Add(CAValidity),
 		IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true,
 		KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,

@@ -7,6 +7,7 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/rpc"
 	"github.com/forestall/forestall/internal/spec/specdiff"
+	"github.com/forestall/forestall/internal/spec/specref"
 	"github.com/forestall/forestall/server/fsm"
 )
 
@@ -30,6 +31,30 @@ func checkSpecChange(s fsm.State, spec forestall.GroupSpec) error {
 		return fmt.Errorf("group %s: %w: the spec cannot change during rolling restart %s", spec.ID, forestall.ErrBusy, op.ID)
 	}
 	return specdiff.CheckMutable(g.Spec, spec)
+}
+
+// checkTLSChange refuses to turn issued certificates on or off while a member could not follow. Routers and
+// standbys would then require a certificate that the primary does not present.
+func (b *Backend) checkTLSChange(s fsm.State, spec forestall.GroupSpec) error {
+	if g, _ := s.Group(spec.ID); b.cfg.CrossSite.Spans(spec) || specref.ReplicatesWithIssuedTLS(g.Spec) == specref.ReplicatesWithIssuedTLS(spec) {
+		return nil
+	}
+	for _, r := range s.ResourcesOf(spec.ID) {
+		if r.Role != forestall.RoleNone && !b.replica.Agents.Connected(r.Node) {
+			return fmt.Errorf("group %s: %w: its TLS cannot change while the agent on %s, which runs %s, is not connected; start that agent, or remove %[4]s",
+				spec.ID, forestall.ErrRefused, r.Node, r.ID)
+		}
+	}
+	return nil
+}
+
+// adoptionWarnings announces that a new group replaces the certificate of the server that it adopts.
+func adoptionWarnings(s fsm.State, spec forestall.GroupSpec) []string {
+	if _, exists := s.Group(spec.ID); exists || spec.Capabilities().Adopt == nil || !specref.DatabaseTLSOf(spec).Issued {
+		return nil
+	}
+	return []string{fmt.Sprintf("the adopted server gets a certificate from the cluster's CA; if clients verify a self-signed one that it has now, "+
+		"give them the output of forestall security ca, or set %s.tls to disable", spec.Driver)}
 }
 
 // restartKind resolves a request for a restart. It repairs a failed active instance if

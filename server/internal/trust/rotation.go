@@ -40,6 +40,8 @@ type Rotation struct {
 	Agents Agents
 	// Lacking returns the other datacenters that have not stored a trust bundle yet.
 	Lacking func(bundle []byte) []string
+	// Alive reports whether gossip reaches a node.
+	Alive func(forestall.NodeID) bool
 	// ExposedTo lists the removed servers that have the key of the signing CA.
 	ExposedTo func(keyring.Ring) []string
 	// RequiresApproval and OIDCIssuer are shown in the status.
@@ -139,8 +141,10 @@ func (rot *Rotation) progress(ctx context.Context, r keyring.Ring) (p rotationPr
 		if generation, _ := rot.Agents.SecurityOf(n.ID); generation != r.Generation {
 			if p.behind = append(p.behind, n.ID); rot.Agents.Connected(n.ID) {
 				connected = append(connected, string(n.ID))
-			} else if id := rot.verifyingStandbyOn(n.ID); id != "" && r.Step == keyring.Distribute && len(r.CAs) > 1 {
-				p.waiting = append(p.waiting, fmt.Sprintf("the agent on %s (offline, and its standby %s needs the new CA: start the agent, or remove the standby)", n.ID, id))
+			} else if r.Step == keyring.Distribute && len(r.CAs) > 1 {
+				if why := rot.needsNewCA(n.ID); why != "" {
+					p.waiting = append(p.waiting, fmt.Sprintf("the agent on %s (%s)", n.ID, why))
+				}
 			}
 		}
 	}
@@ -169,13 +173,15 @@ func (rot *Rotation) progress(ctx context.Context, r keyring.Ring) (p rotationPr
 	return p
 }
 
-// verifyingStandbyOn returns a standby that may be running and would reject its primary's next certificate, or "".
-func (rot *Rotation) verifyingStandbyOn(node forestall.NodeID) forestall.ResourceID {
+// needsNewCA returns why a disconnected node would reject the databases' next certificates, or "".
+func (rot *Rotation) needsNewCA(node forestall.NodeID) string {
+	if rot.Alive(node) {
+		return "running but not connected, and its router needs the new CA: let it reach the servers, or stop it"
+	}
 	state := rot.Raft.State()
 	for _, r := range state.ResourcesOn(node) {
-		g, _ := state.Group(r.Group)
-		if specref.ReplicatesWithIssuedTLS(g.Spec) && r.Role == forestall.RoleStandby && r.Health != forestall.HealthFailed && !r.Stopped {
-			return r.ID
+		if g, _ := state.Group(r.Group); r.Role == forestall.RoleStandby && !r.Stopped && specref.ReplicatesWithIssuedTLS(g.Spec) {
+			return fmt.Sprintf("offline, and its standby %s needs the new CA: start the agent, or remove the standby", r.ID)
 		}
 	}
 	return ""
