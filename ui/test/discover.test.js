@@ -128,7 +128,7 @@ test("from an empty cluster through discovery, a crash and a drain", { skip }, a
       await see("web-1", dialog());
       assert.ok(await button("Delete", dialog()).isDisabled());
       await field(`Type ${id} to confirm`).fill(id);
-      await field("Reason").fill("no longer needed");
+      await dialog().getByLabel("Reason").fill("no longer needed");
       if (id === "billing") await inspect("action-delete");
       await button("Delete", dialog()).click();
       await see("This group was deleted");
