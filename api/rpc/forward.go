@@ -2,8 +2,10 @@ package rpc
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -14,6 +16,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/backoff"
 )
 
 // forwardTarget returns the connection to the leader, or nil if this server handles the call.
@@ -38,6 +41,28 @@ func (i *interceptor) forwardTarget(ctx context.Context, r rule, req any, forwar
 	return conn, nil
 }
 
+// leaderCheckEvery is how often a forwarded call checks who leads. It also gives a leader that has just
+// stepped down time to respond.
+const leaderCheckEvery = 2 * time.Second
+
+var errLeaderReplaced = errors.New("it did not respond, and another server leads now")
+
+// forwardToLeader is like forward, but stops waiting for a leader that has been replaced. A paused server
+// keeps its connections.
+func (i *interceptor) forwardToLeader(ctx context.Context, conn grpc.ClientConnInterface, method string, r rule, req any) (any, error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer time.AfterFunc(leaderCheckEvery, func() {
+		for ctx.Err() == nil {
+			now, _, err := i.cfg.Backend.LeaderConn(ctx)
+			if backoff.Sleep(ctx, leaderCheckEvery) && err == nil && now != conn {
+				cancel(errLeaderReplaced)
+			}
+		}
+	}).Stop()
+	return forward(ctx, conn, method, r, req)
+}
+
 // forward calls the leader on the client's behalf and returns its response.
 func forward(ctx context.Context, conn grpc.ClientConnInterface, method string, r rule, req any) (any, error) {
 	_, resp, err := newMessages(method)
@@ -45,6 +70,9 @@ func forward(ctx context.Context, conn grpc.ClientConnInterface, method string, 
 		return nil, err
 	}
 	err = conn.Invoke(OnBehalf(ctx), method, req, resp)
+	if err != nil && errors.Is(context.Cause(ctx), errLeaderReplaced) {
+		err = status.Error(codes.Unavailable, errLeaderReplaced.Error())
+	}
 	if s := status.Convert(err); s.Code() == codes.Unavailable && len(s.Details()) == 0 { // a transport error, not a response from the leader
 		if r.write { // the leader may already have started the write
 			return nil, fmt.Errorf("%s, forwarded to the leader: %w: %s", short(method), forestall.ErrOutcomeUnknown, s.Message())

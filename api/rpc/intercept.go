@@ -89,7 +89,7 @@ func (i *interceptor) serveInCluster(ctx context.Context, req any, info *grpc.Un
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", short(info.FullMethod), err)
 		}
-		return forward(ctx, conn, info.FullMethod, rule, req)
+		return i.forwardToLeader(ctx, conn, info.FullMethod, rule, req)
 	}
 	limit := i.limits.unary(info.FullMethod, rule)
 	if err := limit.enter(ctx); err != nil {

@@ -34,11 +34,11 @@ func (d *Driver) Reload(ctx context.Context, ref drivers.Ref) ([]forestall.Pendi
 	if lockedOut != nil {
 		return nil, ref.Wrap("reload", lockedOut)
 	}
+	afterRestart, unloaded := s.loadCertificate(ctx, p) // a rejected setting must not block a renewal
 	if err := inOrder(ctx, s.checkProduct, s.rotatePassword, s.checkSync, s.acceptSettings); err != nil {
 		return nil, ref.Wrap("reload", err)
 	}
 	pending, err := s.applySettings(ctx)
-	afterRestart, unloaded := s.loadCertificate(ctx, p)
 	pending, err = append(pending, afterRestart...), cmp.Or(err, unloaded, s.applyClient(ctx))
 	if err := s.noteDrift(ctx, p); err != nil {
 		d.cfg.Log.Debug("cannot compare the settings", "resource", ref.Resource, "err", err)

@@ -187,6 +187,8 @@ func reloadInputs(spec *forestall.PostgresSpec, p resourceDir, server procset.Pr
 // applyConfig writes and validates the configuration, and has the server load it. If
 // validation fails, it restores the last valid configuration.
 func (s *server) applyConfig(ctx context.Context, a owned.Account, c *pgx.Conn) error {
+	pair := filepath.Join(s.dir.Run(), issuedPair)
+	former := fileStamp(pair)
 	if err := s.configure(a, mode{}); err != nil {
 		return err
 	}
@@ -195,7 +197,11 @@ func (s *server) applyConfig(ctx context.Context, a owned.Account, c *pgx.Conn) 
 		if errors.Is(err, errInvalidConfig) {
 			err = errors.Join(err, s.change(func(r *record) { r.Rejected = config.digest() }))
 		}
-		return errors.Join(err, s.usable().configure(a, mode{}))
+		restored := s.usable().configure(a, mode{})
+		if restored == nil && fileStamp(pair) != former { // the former certificate will expire, or lose its CA
+			restored = reload(s.dir)
+		}
+		return errors.Join(err, restored)
 	}
 	if err := s.change(func(r *record) { r.Accepted, r.Rejected = config, "" }); err != nil {
 		return err

@@ -56,6 +56,8 @@ func work(ctx context.Context, t probes.Target) (a probes.Answer, err error) {
 	switch s := status.Convert(err); {
 	case s.Code() == codes.Unimplemented:
 		return a, probes.Unclear(errors.New("the server does not implement the gRPC health protocol"))
+	case authorization != "" && (s.Code() == codes.Unauthenticated || s.Code() == codes.PermissionDenied):
+		return a, probes.Unclear(fmt.Errorf("%v; check the token in options.token_file", s.Code()))
 	case s.Code() == codes.NotFound:
 		return a, fmt.Errorf("the server has no service %q", service)
 	case s.Code() == codes.Unavailable, s.Code() == codes.DeadlineExceeded, s.Code() == codes.Canceled: // usually the library's own message

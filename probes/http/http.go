@@ -165,6 +165,10 @@ func request(ctx context.Context, address string, from sender, c forestall.HTTPC
 		switch a.status {
 		case http.StatusRequestTimeout, http.StatusTooManyRequests, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
 			err = probes.Busy(err)
+		case http.StatusUnauthorized, http.StatusForbidden:
+			if from.authorization != "" {
+				err = probes.Unclear(fmt.Errorf("%w; check the token in options.token_file", err))
+			}
 		case http.StatusBadRequest, http.StatusMisdirectedRequest:
 			if from.host == "" {
 				err = fmt.Errorf("%w; if the service checks the Host header, set options.host in its probe", err)

@@ -245,3 +245,18 @@ func TestOptionsAsteriskReachesNoHandler(t *testing.T) {
 		t.Error(summary, err)
 	}
 }
+
+func TestRejectedTokenIsInconclusive(t *testing.T) {
+	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusUnauthorized) }))
+	defer s.Close()
+	file := filepath.Join(t.TempDir(), "token")
+	if err := os.WriteFile(file, []byte("stale\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for want, options := range map[probes.Verdict]map[string]string{probes.Fail: nil, probes.Inconclusive: {"token_file": file}} {
+		spec := forestall.ProbeSpec{HTTP: &forestall.HTTPCheck{Path: "/"}, Options: options, Timeout: forestall.Duration(20 * time.Second)}
+		if r := Probe(t.Context(), probes.Target{Address: s.Listener.Addr().String(), Spec: spec}); r.Verdict != want {
+			t.Errorf("%v: %+v", options, r)
+		}
+	}
+}

@@ -1,12 +1,15 @@
 package bubble
 
 import (
+	"context"
 	"flag"
 	"fmt"
 	"math/rand/v2"
 	"os"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -411,6 +414,34 @@ func TestCloneDoesNotTakeOverWhileItsOriginalRestarts(t *testing.T) {
 		time.Sleep(20 * time.Second)
 		if clone.State().Index() != 0 || !c.Agreed() {
 			t.Error("the clone has replaced its original")
+		}
+	})
+}
+
+func TestForwardedWriteDoesNotWaitForAReplacedLeader(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := serversOnly(t, Config{})
+		leader := c.Leader()
+		for range 2 * len(c.Servers) { // each follower opens its connection
+			c.Token("server", "")
+		}
+		c.Net.Isolate(string(leader.ID))
+		began := time.Now()
+		var calls sync.WaitGroup
+		var done atomic.Int32
+		for i := range 3 { // one of them goes to the leader itself
+			calls.Go(func() {
+				ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+				defer cancel()
+				e := &forestallpb.Environment{Id: fmt.Sprint("e", i), FailureDomain: []string{"x"}}
+				if _, err := c.API.ApplyEnvironment(ctx, &forestallpb.ApplyEnvironmentRequest{Environment: e, RequestId: e.GetId()}); err == nil {
+					done.Add(1)
+				}
+			})
+		}
+		if calls.Wait(); done.Load() < 2 {
+			t.Errorf("%d writes have succeeded after %v", done.Load(), time.Since(began))
 		}
 	})
 }

@@ -150,3 +150,16 @@ func TestTLSChangeIsRefusedWhileAMembersAgentIsDisconnected(t *testing.T) {
 		}
 	})
 }
+
+func TestAgentReplacesDamagedWorkloadFiles(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := Up(t, Config{})
+		time.Sleep(10 * time.Second)
+		w := tlsx.WorkloadIn(c.path("east-1"))
+		for _, file := range []string{w.PairFile(), w.CAFile()} {
+			c.must(os.Truncate(file, 0))
+			c.Until(15*time.Second, "a new "+file, func() bool { return len(mustOpen(os.ReadFile(file))) > 0 })
+		}
+	})
+}

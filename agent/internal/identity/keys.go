@@ -27,6 +27,8 @@ const (
 	// certificate.
 	syncKeysEvery   = 24 * time.Hour
 	syncKeysTimeout = 5 * time.Second
+	// checkFilesEvery is how often the workload's files are read. Standbys and routers cannot connect without them.
+	checkFilesEvery = 5 * time.Second
 )
 
 var syncKeysRetry = backoff.Policy{Min: time.Second, Max: 30 * time.Second}
@@ -74,13 +76,18 @@ func (k *Keys) Announce(version uint64) {
 
 // Follow installs rotated keys and keeps the workload certificate valid.
 func (k *Keys) Follow(ctx context.Context) {
-	var synced time.Time
+	var synced, checked time.Time
 	for failures := 0; ; {
 		var err error
 		select {
 		case <-ctx.Done():
 			return
 		case version := <-k.announced:
+			if version != 0 && time.Since(checked) > checkFilesEvery {
+				if checked = time.Now(); !k.filesAreIntact() {
+					synced = time.Time{}
+				}
+			}
 			switch {
 			case version == 0: // a server of an earlier release
 			case version == k.installed.Load() && time.Since(synced) < syncKeysEvery:
@@ -103,6 +110,13 @@ func (k *Keys) Follow(ctx context.Context) {
 		}
 		failures++
 	}
+}
+
+func (k *Keys) filesAreIntact() bool {
+	w := tlsx.WorkloadIn(k.cfg.Dir.Root())
+	cas, _ := os.ReadFile(w.CAFile()) // empty if it is missing
+	_, err := w.Pair()
+	return err == nil && bytes.Equal(cas, k.savedCAs)
 }
 
 func (k *Keys) syncKeys(ctx context.Context) error {

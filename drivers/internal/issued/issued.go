@@ -22,9 +22,9 @@ func WorkloadOf(resource owned.Place) tlsx.Workload {
 
 // Pair returns the node's certificate and key.
 func Pair(from tlsx.Workload) ([]byte, error) {
-	pair, err := os.ReadFile(from.PairFile())
+	pair, err := from.Pair()
 	if err != nil {
-		return nil, fmt.Errorf("the agent has not received its workload certificate yet; see its log: %w", err)
+		return nil, fmt.Errorf("the agent has no valid workload certificate yet; see its log: %w", err)
 	}
 	return pair, nil
 }

@@ -61,6 +61,15 @@ func (w Workload) PairFile() string { return filepath.Join(string(w), "server.pe
 // read it.
 func (w Workload) CAFile() string { return filepath.Join(string(w), caFile) }
 
+// Pair returns the content of PairFile, unless it is damaged.
+func (w Workload) Pair() ([]byte, error) {
+	pair, err := os.ReadFile(w.PairFile())
+	if err == nil {
+		_, err = tls.X509KeyPair(pair, pair)
+	}
+	return pair, err
+}
+
 // SaveCAs writes CAFile.
 func (w Workload) SaveCAs(bundle []byte) error {
 	if err := errors.Join(os.MkdirAll(string(w), 0o711), os.Chmod(string(w), 0o711)); err != nil {
