@@ -183,9 +183,14 @@ func (c *Cluster) addresses() []string {
 // Dial creates the operator's API client.
 func (c *Cluster) Dial() {
 	c.t.Helper()
+	c.dialOnly(c.addresses())
+}
+
+func (c *Cluster) dialOnly(addresses []string) {
+	c.t.Helper()
 	keeper, err := tlsx.Load(c.path("trust", "operator"), c.log.logger("operator", nil))
 	c.must(err)
-	c.API, err = client.Dial(client.Config{Addresses: c.addresses(), TLS: keeper.ClientConfig("h2"), Options: c.dialing("operator")})
+	c.API, err = client.Dial(client.Config{Addresses: addresses, TLS: keeper.ClientConfig("h2"), Options: c.dialing("operator")})
 	c.must(err)
 }
 

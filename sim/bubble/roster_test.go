@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -423,25 +422,24 @@ func TestForwardedWriteDoesNotWaitForAReplacedLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := serversOnly(t, Config{})
 		leader := c.Leader()
+		followers := slices.DeleteFunc(c.addresses(), func(a string) bool { return a == leader.cfg.Listen })
+		c.must(c.API.Close())
+		c.dialOnly(followers)
 		for range 2 * len(c.Servers) { // each follower opens its connection
 			c.Token("server", "")
 		}
 		c.Net.Isolate(string(leader.ID))
-		began := time.Now()
 		var calls sync.WaitGroup
-		var done atomic.Int32
-		for i := range 3 { // one of them goes to the leader itself
+		for i := range followers {
 			calls.Go(func() {
-				ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+				ctx, cancel := context.WithTimeout(t.Context(), 8*time.Second)
 				defer cancel()
 				e := &forestallpb.Environment{Id: fmt.Sprint("e", i), FailureDomain: []string{"x"}}
-				if _, err := c.API.ApplyEnvironment(ctx, &forestallpb.ApplyEnvironmentRequest{Environment: e, RequestId: e.GetId()}); err == nil {
-					done.Add(1)
+				if _, err := c.API.ApplyEnvironment(ctx, &forestallpb.ApplyEnvironmentRequest{Environment: e, RequestId: e.GetId()}); err != nil {
+					t.Errorf("write %d: %v", i, err)
 				}
 			})
 		}
-		if calls.Wait(); done.Load() < 2 {
-			t.Errorf("%d writes have succeeded after %v", done.Load(), time.Since(began))
-		}
+		calls.Wait()
 	})
 }
