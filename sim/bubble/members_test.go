@@ -155,6 +155,7 @@ func TestPromotingAReplacementDemotesTheDeadServer(t *testing.T) {
 		time.Sleep(20 * time.Second)
 		s.Start()
 		c.Until(time.Minute, "a vote for s4", func() bool { return slices.Contains(members(c), "s4*") })
+		c.Token("server", "") // the leader lists a voter before the change is committed
 		c.Server("s2").Crash(true)
 		time.Sleep(20 * time.Second)
 		c.Token("server", "") // needs a quorum
