@@ -63,6 +63,9 @@ type Config struct {
 	// Under systemd, the default is the cgroup of the agent's unit. Memory limits are
 	// rlimits unless you set this to a directory that has the memory controller.
 	Cgroup string `json:"cgroup,omitempty"`
+	// ContainerEngine is the command that runs process.image, such as [podman] or
+	// [docker, --host, unix:///run/other.sock], or [off]. Default: docker, or else podman, from PATH.
+	ContainerEngine []string `json:"container_engine,omitempty"`
 	// Watchdog is a device, such as /dev/watchdog, that resets the host if the guardian
 	// fails to stop a writer in time. It is armed only while the node has a writer.
 	Watchdog string `json:"watchdog,omitempty"`
@@ -192,6 +195,9 @@ func (c Config) Check() error {
 	}
 	if c.Cgroup != "" && !filepath.IsAbs(c.Cgroup) {
 		fault("cgroup", c.Cgroup, "use the absolute path of a delegated cgroup v2 directory, such as /sys/fs/cgroup/forestall.slice")
+	}
+	if e := c.ContainerEngine; len(e) > 0 && (e[0] == "" || strings.ContainsAny(e[0], "/ ") && !filepath.IsAbs(e[0])) {
+		fault("container_engine[0]", e[0], "use docker, podman, off or an absolute path, and give each option as its own item")
 	}
 	if c.Watchdog != "" && !filepath.IsAbs(c.Watchdog) {
 		fault("watchdog", c.Watchdog, "use the absolute path of a watchdog device, such as /dev/watchdog")

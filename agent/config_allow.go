@@ -27,6 +27,15 @@ type Allow struct {
 	// Connect lists, in the same form, the destinations of the router, probes, polls and
 	// queries. Include the nodes that run this node's groups. Default: all addresses.
 	Connect []string `json:"connect,omitzero"`
+	// Images lists image repositories, and registries or paths that contain them, such as
+	// docker.io/library/nginx or registry.example.com. Default: all images, or none if programs is set.
+	Images []string `json:"images,omitzero"`
+	// Mounts lists the paths, and directories that contain them, that containers may mount and
+	// change as root. Default: none if workload_user or any list is set, and otherwise all.
+	Mounts []string `json:"mounts,omitzero"`
+	// Privileged lets specs run privileged containers, which makes their authors root on this
+	// node. Default: false.
+	Privileged bool `json:"privileged,omitempty"`
 }
 
 // rootWorkloads reports whether workloads run as root by default.

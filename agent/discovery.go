@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
@@ -15,6 +16,8 @@ import (
 const (
 	// maxDiscoveries limits the concurrent discoveries, which can block on a hung file system.
 	maxDiscoveries = 4
+	// containersWithin leaves time to report the other workloads of a host whose engine hangs.
+	containersWithin = 4 * time.Second
 	// maxDiscoveredBytes keeps a result below the servers' message size limit.
 	maxDiscoveredBytes = 900 << 10
 )

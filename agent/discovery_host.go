@@ -22,6 +22,7 @@ func (a *Agent) searchHost(ctx context.Context) (discovered.Report, error) {
 	if err != nil {
 		return r, err
 	}
+	a.searchContainers(ctx, &r)
 	domains, err := a.searchDriver(ctx, discovered.DomainQuery())
 	if err != nil && !errors.Is(err, fs.ErrNotExist) { // most hosts have no libvirt socket
 		r.Warnings = append(r.Warnings, "libvirt domains were not searched: "+err.Error())

@@ -29,6 +29,10 @@ func (a *Agent) describeHost(ctx context.Context, q discovered.Query) (inv disco
 		}
 		return inv, nil
 	}
+	if q.Pull != nil {
+		inv.Image, err = a.resolveImage(ctx, *q.Pull)
+		return inv, err
+	}
 	units, onHost := a.parts.Drivers[discovered.Unit].(unitDescriber)
 	if !onHost {
 		return inv, errors.New("this agent has no systemd driver")
@@ -37,7 +41,9 @@ func (a *Agent) describeHost(ctx context.Context, q discovered.Query) (inv disco
 	if err != nil {
 		return inv, err
 	}
-	inv.Findings = r.Findings
+	if inv.Findings = r.Findings; q.Image != "" {
+		inv.Engine = new(a.imageObstacle(q.Image))
+	}
 	for _, file := range discovered.CatalogFiles() {
 		if _, err := os.Stat(file); err == nil {
 			inv.Files = append(inv.Files, file)

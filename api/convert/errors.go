@@ -44,6 +44,7 @@ var errorMappings = []struct {
 	{forestall.ErrExists, codes.AlreadyExists, "EXISTS", RetryNever},
 	{forestall.ErrConflict, codes.Aborted, "CONFLICT", RetryNever},
 	{forestall.ErrBusy, codes.FailedPrecondition, "BUSY", RetrySafe},
+	{forestall.ErrPulling, codes.FailedPrecondition, "PULLING", RetrySafe},
 	{forestall.ErrStaleEpoch, codes.FailedPrecondition, "STALE_EPOCH", RetryNever},
 	{forestall.ErrRefused, codes.FailedPrecondition, "REFUSED", RetryNever},
 	{forestall.ErrInvalid, codes.InvalidArgument, "INVALID", RetryNever},

@@ -13,6 +13,7 @@ var (
 	ErrConflict         = errors.New("modified concurrently (etag differs)")                            // API: Aborted; read again, then retry
 	ErrRefused          = errors.New("refused by a safety check")                                       // API: FailedPrecondition
 	ErrBusy             = errors.New("another operation of the group is running")                       // API: FailedPrecondition
+	ErrPulling          = errors.New("the image is being pulled")                                       // API: FailedPrecondition; repeat the call
 	ErrStaleEpoch       = errors.New("stale epoch")                                                     // API: FailedPrecondition
 	ErrInvalid          = errors.New("invalid")                                                         // API: InvalidArgument
 	ErrNotLeader        = errors.New("this server is not the leader")                                   // API: Unavailable; retry safe

@@ -11,7 +11,7 @@ import (
 var processDriver = driverEntry{
 	Capabilities: Capabilities{Driver: "process", Kinds: []Kind{Service, Database, Network}, Fenceable: true, Rollouts: true},
 	present:      func(s GroupSpec) bool { return s.Process != nil },
-	sectionHint:  "with at least process.command",
+	sectionHint:  "with at least process.command or process.image",
 	defaults:     func(s GroupSpec) GroupSpec { s.Process = s.Process.withDefaults(); return s },
 	validate:     GroupSpec.validateProcess,
 	defaultProbe: tcpProbe,
@@ -21,12 +21,13 @@ var processDriver = driverEntry{
 		{5, servers, "process.os_user, process.log_max_size and process.env_file", func(s GroupSpec) bool {
 			return s.Process.OSUser+s.Process.EnvFile != "" || s.Process.LogMaxSize != 0
 		}},
+		{8, agents, "process.image", func(s GroupSpec) bool { return s.Process.Image != "" }},
 		{8, agents, "${metrics_port}", func(s GroupSpec) bool { return s.Process.NamesMetricsPort() }},
 	},
 	changes: FieldChanges{
 		Live:    []string{"log", "log_max_size", "stop_grace", "data_subdir", "ready", "drain", "serve"},
-		Restart: []string{"command", "env", "env_file", "port", "os_user", "limits.memory", "limits.disk", "limits.open_files"},
-		Replace: []string{"artifact"},
+		Restart: []string{"command", "env", "env_file", "port", "os_user", "limits.memory", "limits.disk", "limits.open_files", "container"},
+		Replace: []string{"artifact", "image"},
 	},
 }
 
@@ -36,10 +37,16 @@ var processDriver = driverEntry{
 // the first instance.
 type ProcessSpec struct {
 	// Command is the program and its arguments. It runs without a shell. Variables such as
-	// ${address}, ${port} and ${data} are expanded. Required.
+	// ${address}, ${port} and ${data} are expanded. Required unless image is set.
 	Command []string `json:"command" names:"program"`
+	// Image is the container image that Docker or Podman runs instead of a command, such as
+	// registry.example.com/shop:1.3. Default: none.
+	Image string `json:"image,omitempty"`
+	// Container configures the image's containers.
+	Container ContainerSpec `json:"container,omitzero"`
 	// Artifact is the value of ${artifact} for new instances, such as /opt/shop/1.4.
-	// Running instances keep their release until a rollout replaces them.
+	// Running instances keep their release until a rollout replaces them. With image, the
+	// leader sets it to the image's name and digest.
 	Artifact string `json:"artifact,omitempty"`
 	// Env holds additional environment variables. Their values are expanded like the
 	// command.
@@ -66,7 +73,8 @@ type ProcessSpec struct {
 	Serve *HTTPCheck `json:"serve,omitempty"`
 	// OSUser is the operating system user that runs the command, with that user's
 	// groups. The agent must run as root to switch users. Default: the agent's
-	// workload_user, or else the agent's own user.
+	// workload_user, or else the agent's own user. A container defaults to its image's user,
+	// and also accepts a numeric ID.
 	OSUser string `json:"os_user,omitempty" names:"user,default"`
 	// LogMaxSize is the size at which the instance's stdout and stderr files are
 	// rotated. Two rotated files of each are kept. Default: 16MiB.
@@ -104,8 +112,14 @@ func (p *ProcessSpec) withDefaults() *ProcessSpec {
 
 func (s GroupSpec) validateProcess(f *fieldChecker) {
 	p := s.Process
-	if len(p.Command) == 0 {
-		f.missing("process.command", "give the program and its arguments as a list")
+	if len(p.Command) == 0 && p.Image == "" {
+		f.missing("process.command", "give the program and its arguments as a list, or set process.image")
+	}
+	p.validateContainer(f)
+	for i, r := range s.Standbys {
+		if s.RunsAlone() && r.Tier != "" && r.Tier != Cold {
+			f.add(fmt.Sprintf("standbys[%d].tier", i), r.Tier, "use cold, or set writer_policy: multi; a running container would be a second writer")
+		}
 	}
 	for i, a := range p.Command {
 		ProcessVariables().check(f, fmt.Sprintf("process.command[%d]", i), a)
@@ -146,26 +160,27 @@ func (s GroupSpec) validateProcess(f *fieldChecker) {
 	}
 }
 
-// NamesMetricsPort reports whether Command or Env refers to ${metrics_port}, which is the port
-// after ${port}. p may be nil.
-func (p *ProcessSpec) NamesMetricsPort() bool {
+// Names reports whether the command, the environment or the container's settings refer to a variable,
+// such as ${data}. p may be nil.
+func (p *ProcessSpec) Names(variable string) bool {
 	if p == nil {
 		return false
 	}
-	named := func(s string) bool { return strings.Contains(s, "${metrics_port}") }
+	named := func(s string) bool { return strings.Contains(s, variable) }
 	for _, value := range p.Env {
 		if named(value) {
 			return true
 		}
 	}
-	return slices.ContainsFunc(p.Command, named)
+	return slices.ContainsFunc(p.Command, named) || slices.ContainsFunc(p.Container.Args, named) || slices.ContainsFunc(p.Container.Volumes, named)
 }
 
-// NamesArtifact reports whether Command or Env refers to ${artifact}.
-func (p ProcessSpec) NamesArtifact() bool {
-	named := func(s string) bool { return strings.Contains(s, "${artifact}") }
-	return slices.ContainsFunc(p.Command, named) || slices.ContainsFunc(slices.Collect(maps.Values(p.Env)), named)
-}
+// NamesMetricsPort reports whether p refers to ${metrics_port}, which is the port after ${port}.
+// p may be nil.
+func (p *ProcessSpec) NamesMetricsPort() bool { return p.Names("${metrics_port}") }
+
+// NamesArtifact reports whether p refers to ${artifact} or runs an image.
+func (p ProcessSpec) NamesArtifact() bool { return p.Image != "" || p.Names("${artifact}") }
 
 // For returns s with the artifact that r was created with, and with its replay delay.
 func (s GroupSpec) For(r Resource) GroupSpec {
@@ -179,8 +194,10 @@ func (s GroupSpec) For(r Resource) GroupSpec {
 
 func (s GroupSpec) processAccess(self string, a *NodeAccess) {
 	p := s.Process
-	a.add(RestrictedValue{Field: "process.env", Syntax: "environment", Settings: p.Env})
-	if p.EnvFile != "" {
+	if p.Image == "" { // a container's variables name its own files
+		a.add(RestrictedValue{Field: "process.env", Syntax: "environment", Settings: p.Env})
+	}
+	if p.Image == "" && p.EnvFile != "" {
 		a.add(RestrictedValue{Field: "process.env_file", Syntax: "environment-file", Text: p.EnvFile})
 	}
 	a.listen("process.port", self, p.Port)

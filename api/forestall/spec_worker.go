@@ -1,7 +1,6 @@
 package forestall
 
 import (
-	"maps"
 	"slices"
 	"strings"
 )
@@ -14,8 +13,7 @@ func (s GroupSpec) IsWorker() bool {
 		return false
 	}
 	if p := s.Process; p != nil {
-		return p.Port == 0 && p.Ready == nil && p.Drain == nil && p.Serve == nil &&
-			!slices.ContainsFunc(p.Command, namesPort) && !slices.ContainsFunc(slices.Collect(maps.Values(p.Env)), namesPort)
+		return p.Port == 0 && p.Container.Port == 0 && p.Ready == nil && p.Drain == nil && p.Serve == nil && !p.Names("${port}") && !p.Names("${address}")
 	}
 	return s.Systemd != nil && !slices.ContainsFunc(s.Systemd.Units, func(u SystemdUnit) bool { return u.Port != 0 })
 }
@@ -44,9 +42,16 @@ func (s GroupSpec) workerProbes() []ProbeSpec {
 	return probes
 }
 
+// RunsAlone reports whether the group is a single-writer image that has neither a serve request nor
+// ${source}. Such a program knows nothing of standbys, so any running container of it is a writer.
+func (s GroupSpec) RunsAlone() bool {
+	p := s.Process
+	return p != nil && p.Image != "" && s.WriterPolicy != Multi && p.Serve == nil && !p.Names("${source}")
+}
+
 // DefaultTier returns the tier of a standby for which no rule sets one.
 func (s GroupSpec) DefaultTier() Tier {
-	if s.Process != nil && s.IsWorker() {
+	if s.Process != nil && s.IsWorker() || s.RunsAlone() {
 		return Cold
 	}
 	return Hot

@@ -3,7 +3,6 @@ package forestall
 import (
 	"bytes"
 	"encoding/json"
-	"maps"
 	"slices"
 	"strings"
 )
@@ -87,8 +86,7 @@ func (s GroupSpec) RollsOutChanges() bool {
 	if s.Process == nil || s.Kind != Service || s.WithDefaults().WriterPolicy != Multi {
 		return false
 	}
-	text := strings.Join(slices.AppendSeq(slices.Clone(s.Process.Command), maps.Values(s.Process.Env)), " ")
-	return !strings.Contains(text, "${data}") || strings.Contains(text, "${source}")
+	return !s.Process.Names("${data}") || s.Process.Names("${source}")
 }
 
 // StartsLike reports whether p and other agree in all fields whose change needs a new process.

@@ -24,14 +24,17 @@ const (
 
 type ProposeGroupRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Create        string                 `protobuf:"bytes,1,opt,name=create,proto3" json:"create,omitempty"`                                 // postgres, mysql or redis; set either this or protect
-	Protect       string                 `protobuf:"bytes,2,opt,name=protect,proto3" json:"protect,omitempty"`                               // the name of a running unit, or postgres, mysql or redis
-	Id            string                 `protobuf:"bytes,3,opt,name=id,proto3" json:"id,omitempty"`                                         // required with create; default: derived from protect
-	Nodes         []string               `protobuf:"bytes,4,rep,name=nodes,proto3" json:"nodes,omitempty"`                                   // the nodes to use, the primary's first; default: chosen automatically
-	Copies        int32                  `protobuf:"varint,5,opt,name=copies,proto3" json:"copies,omitempty"`                                // of a database, including the primary; default: 2, or 3 for MySQL if possible
-	Listen        string                 `protobuf:"bytes,6,opt,name=listen,proto3" json:"listen,omitempty"`                                 // listen.address; default: a free port on all addresses
-	WriterPolicy  string                 `protobuf:"bytes,7,opt,name=writer_policy,json=writerPolicy,proto3" json:"writer_policy,omitempty"` // of a unit: single or multi; default: multi if it runs on several nodes
-	Port          int32                  `protobuf:"varint,8,opt,name=port,proto3" json:"port,omitempty"`                                    // of the server or unit; default: a free port, or the one on which it listens
+	Create        string                 `protobuf:"bytes,1,opt,name=create,proto3" json:"create,omitempty"`                                                                      // postgres, mysql, redis or service; set either this or protect
+	Protect       string                 `protobuf:"bytes,2,opt,name=protect,proto3" json:"protect,omitempty"`                                                                    // the name of a running unit, or postgres, mysql or redis
+	Id            string                 `protobuf:"bytes,3,opt,name=id,proto3" json:"id,omitempty"`                                                                              // required with create; default: derived from protect
+	Nodes         []string               `protobuf:"bytes,4,rep,name=nodes,proto3" json:"nodes,omitempty"`                                                                        // the nodes to use, the primary's first; default: chosen automatically
+	Copies        int32                  `protobuf:"varint,5,opt,name=copies,proto3" json:"copies,omitempty"`                                                                     // of a database, including the primary; default: 2, or 3 for MySQL if possible
+	Listen        string                 `protobuf:"bytes,6,opt,name=listen,proto3" json:"listen,omitempty"`                                                                      // listen.address; default: a free port on all addresses
+	WriterPolicy  string                 `protobuf:"bytes,7,opt,name=writer_policy,json=writerPolicy,proto3" json:"writer_policy,omitempty"`                                      // of a unit: single or multi; default: multi if it runs on several nodes
+	Port          int32                  `protobuf:"varint,8,opt,name=port,proto3" json:"port,omitempty"`                                                                         // of the server or unit; default: a free port, or the one on which it listens
+	Image         string                 `protobuf:"bytes,9,opt,name=image,proto3" json:"image,omitempty"`                                                                        // with create set to service: the container image, which a node pulls
+	Env           map[string]string      `protobuf:"bytes,10,rep,name=env,proto3" json:"env,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // the image's environment variables
+	HealthPath    string                 `protobuf:"bytes,11,opt,name=health_path,json=healthPath,proto3" json:"health_path,omitempty"`                                           // the image's HTTP health page
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -120,6 +123,27 @@ func (x *ProposeGroupRequest) GetPort() int32 {
 		return x.Port
 	}
 	return 0
+}
+
+func (x *ProposeGroupRequest) GetImage() string {
+	if x != nil {
+		return x.Image
+	}
+	return ""
+}
+
+func (x *ProposeGroupRequest) GetEnv() map[string]string {
+	if x != nil {
+		return x.Env
+	}
+	return nil
+}
+
+func (x *ProposeGroupRequest) GetHealthPath() string {
+	if x != nil {
+		return x.HealthPath
+	}
+	return ""
 }
 
 type ProposeGroupResponse struct {
@@ -564,7 +588,7 @@ var File_forestall_v1_discovery_proto protoreflect.FileDescriptor
 
 const file_forestall_v1_discovery_proto_rawDesc = "" +
 	"\n" +
-	"\x1cforestall/v1/discovery.proto\x12\fforestall.v1\x1a\x18forestall/v1/types.proto\x1a\x1cgoogle/api/annotations.proto\"\xd6\x01\n" +
+	"\x1cforestall/v1/discovery.proto\x12\fforestall.v1\x1a\x18forestall/v1/types.proto\x1a\x1cgoogle/api/annotations.proto\"\x83\x03\n" +
 	"\x13ProposeGroupRequest\x12\x16\n" +
 	"\x06create\x18\x01 \x01(\tR\x06create\x12\x18\n" +
 	"\aprotect\x18\x02 \x01(\tR\aprotect\x12\x0e\n" +
@@ -573,7 +597,15 @@ const file_forestall_v1_discovery_proto_rawDesc = "" +
 	"\x06copies\x18\x05 \x01(\x05R\x06copies\x12\x16\n" +
 	"\x06listen\x18\x06 \x01(\tR\x06listen\x12#\n" +
 	"\rwriter_policy\x18\a \x01(\tR\fwriterPolicy\x12\x12\n" +
-	"\x04port\x18\b \x01(\x05R\x04port\"\xa1\x01\n" +
+	"\x04port\x18\b \x01(\x05R\x04port\x12\x14\n" +
+	"\x05image\x18\t \x01(\tR\x05image\x12<\n" +
+	"\x03env\x18\n" +
+	" \x03(\v2*.forestall.v1.ProposeGroupRequest.EnvEntryR\x03env\x12\x1f\n" +
+	"\vhealth_path\x18\v \x01(\tR\n" +
+	"healthPath\x1a6\n" +
+	"\bEnvEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa1\x01\n" +
 	"\x14ProposeGroupResponse\x12+\n" +
 	"\x04spec\x18\x01 \x01(\v2\x17.forestall.v1.GroupSpecR\x04spec\x12\x1a\n" +
 	"\bdocument\x18\x02 \x01(\tR\bdocument\x12\x14\n" +
@@ -622,7 +654,7 @@ func file_forestall_v1_discovery_proto_rawDescGZIP() []byte {
 	return file_forestall_v1_discovery_proto_rawDescData
 }
 
-var file_forestall_v1_discovery_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_forestall_v1_discovery_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_forestall_v1_discovery_proto_goTypes = []any{
 	(*ProposeGroupRequest)(nil),       // 0: forestall.v1.ProposeGroupRequest
 	(*ProposeGroupResponse)(nil),      // 1: forestall.v1.ProposeGroupResponse
@@ -632,25 +664,27 @@ var file_forestall_v1_discovery_proto_goTypes = []any{
 	(*LibvirtDiscovery)(nil),          // 5: forestall.v1.LibvirtDiscovery
 	(*ListWorkloadsResponse)(nil),     // 6: forestall.v1.ListWorkloadsResponse
 	(*Workload)(nil),                  // 7: forestall.v1.Workload
-	(*GroupSpec)(nil),                 // 8: forestall.v1.GroupSpec
+	nil,                               // 8: forestall.v1.ProposeGroupRequest.EnvEntry
+	(*GroupSpec)(nil),                 // 9: forestall.v1.GroupSpec
 }
 var file_forestall_v1_discovery_proto_depIdxs = []int32{
-	8, // 0: forestall.v1.ProposeGroupResponse.spec:type_name -> forestall.v1.GroupSpec
-	7, // 1: forestall.v1.DiscoverWorkloadsResponse.workloads:type_name -> forestall.v1.Workload
-	5, // 2: forestall.v1.ListWorkloadsRequest.libvirt:type_name -> forestall.v1.LibvirtDiscovery
-	7, // 3: forestall.v1.ListWorkloadsResponse.workloads:type_name -> forestall.v1.Workload
-	8, // 4: forestall.v1.Workload.spec:type_name -> forestall.v1.GroupSpec
-	2, // 5: forestall.v1.Discovery.DiscoverWorkloads:input_type -> forestall.v1.DiscoverWorkloadsRequest
-	4, // 6: forestall.v1.Discovery.ListWorkloads:input_type -> forestall.v1.ListWorkloadsRequest
-	0, // 7: forestall.v1.Proposals.ProposeGroup:input_type -> forestall.v1.ProposeGroupRequest
-	3, // 8: forestall.v1.Discovery.DiscoverWorkloads:output_type -> forestall.v1.DiscoverWorkloadsResponse
-	6, // 9: forestall.v1.Discovery.ListWorkloads:output_type -> forestall.v1.ListWorkloadsResponse
-	1, // 10: forestall.v1.Proposals.ProposeGroup:output_type -> forestall.v1.ProposeGroupResponse
-	8, // [8:11] is the sub-list for method output_type
-	5, // [5:8] is the sub-list for method input_type
-	5, // [5:5] is the sub-list for extension type_name
-	5, // [5:5] is the sub-list for extension extendee
-	0, // [0:5] is the sub-list for field type_name
+	8, // 0: forestall.v1.ProposeGroupRequest.env:type_name -> forestall.v1.ProposeGroupRequest.EnvEntry
+	9, // 1: forestall.v1.ProposeGroupResponse.spec:type_name -> forestall.v1.GroupSpec
+	7, // 2: forestall.v1.DiscoverWorkloadsResponse.workloads:type_name -> forestall.v1.Workload
+	5, // 3: forestall.v1.ListWorkloadsRequest.libvirt:type_name -> forestall.v1.LibvirtDiscovery
+	7, // 4: forestall.v1.ListWorkloadsResponse.workloads:type_name -> forestall.v1.Workload
+	9, // 5: forestall.v1.Workload.spec:type_name -> forestall.v1.GroupSpec
+	2, // 6: forestall.v1.Discovery.DiscoverWorkloads:input_type -> forestall.v1.DiscoverWorkloadsRequest
+	4, // 7: forestall.v1.Discovery.ListWorkloads:input_type -> forestall.v1.ListWorkloadsRequest
+	0, // 8: forestall.v1.Proposals.ProposeGroup:input_type -> forestall.v1.ProposeGroupRequest
+	3, // 9: forestall.v1.Discovery.DiscoverWorkloads:output_type -> forestall.v1.DiscoverWorkloadsResponse
+	6, // 10: forestall.v1.Discovery.ListWorkloads:output_type -> forestall.v1.ListWorkloadsResponse
+	1, // 11: forestall.v1.Proposals.ProposeGroup:output_type -> forestall.v1.ProposeGroupResponse
+	9, // [9:12] is the sub-list for method output_type
+	6, // [6:9] is the sub-list for method input_type
+	6, // [6:6] is the sub-list for extension type_name
+	6, // [6:6] is the sub-list for extension extendee
+	0, // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_discovery_proto_init() }
@@ -665,7 +699,7 @@ func file_forestall_v1_discovery_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forestall_v1_discovery_proto_rawDesc), len(file_forestall_v1_discovery_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   8,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -1509,8 +1509,10 @@ type ProcessSpec struct {
 	// The operating system user that runs the command. Default: the agent's user.
 	OsUser string `protobuf:"bytes,80,opt,name=os_user,json=osUser,proto3" json:"os_user,omitempty"`
 	// The size in bytes at which stdout and stderr are rotated. Default 16 MiB.
-	LogMaxSize    int64  `protobuf:"varint,81,opt,name=log_max_size,json=logMaxSize,proto3" json:"log_max_size,omitempty"`
-	EnvFile       string `protobuf:"bytes,220,opt,name=env_file,json=envFile,proto3" json:"env_file,omitempty"` // File of NAME=VALUE lines, for secrets.
+	LogMaxSize    int64          `protobuf:"varint,81,opt,name=log_max_size,json=logMaxSize,proto3" json:"log_max_size,omitempty"`
+	EnvFile       string         `protobuf:"bytes,220,opt,name=env_file,json=envFile,proto3" json:"env_file,omitempty"` // File of NAME=VALUE lines, for secrets.
+	Image         string         `protobuf:"bytes,860,opt,name=image,proto3" json:"image,omitempty"`                    // The container image to run instead of a command.
+	Container     *ContainerSpec `protobuf:"bytes,861,opt,name=container,proto3" json:"container,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1643,6 +1645,104 @@ func (x *ProcessSpec) GetEnvFile() string {
 	return ""
 }
 
+func (x *ProcessSpec) GetImage() string {
+	if x != nil {
+		return x.Image
+	}
+	return ""
+}
+
+func (x *ProcessSpec) GetContainer() *ContainerSpec {
+	if x != nil {
+		return x.Container
+	}
+	return nil
+}
+
+type ContainerSpec struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Port          int32                  `protobuf:"varint,1,opt,name=port,proto3" json:"port,omitempty"` // inside the container
+	Entrypoint    string                 `protobuf:"bytes,2,opt,name=entrypoint,proto3" json:"entrypoint,omitempty"`
+	Args          []string               `protobuf:"bytes,3,rep,name=args,proto3" json:"args,omitempty"`
+	Volumes       []string               `protobuf:"bytes,4,rep,name=volumes,proto3" json:"volumes,omitempty"` // SOURCE:TARGET or SOURCE:TARGET:ro
+	HostNetwork   bool                   `protobuf:"varint,5,opt,name=host_network,json=hostNetwork,proto3" json:"host_network,omitempty"`
+	Privileged    bool                   `protobuf:"varint,6,opt,name=privileged,proto3" json:"privileged,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ContainerSpec) Reset() {
+	*x = ContainerSpec{}
+	mi := &file_forestall_v1_types_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ContainerSpec) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ContainerSpec) ProtoMessage() {}
+
+func (x *ContainerSpec) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ContainerSpec.ProtoReflect.Descriptor instead.
+func (*ContainerSpec) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *ContainerSpec) GetPort() int32 {
+	if x != nil {
+		return x.Port
+	}
+	return 0
+}
+
+func (x *ContainerSpec) GetEntrypoint() string {
+	if x != nil {
+		return x.Entrypoint
+	}
+	return ""
+}
+
+func (x *ContainerSpec) GetArgs() []string {
+	if x != nil {
+		return x.Args
+	}
+	return nil
+}
+
+func (x *ContainerSpec) GetVolumes() []string {
+	if x != nil {
+		return x.Volumes
+	}
+	return nil
+}
+
+func (x *ContainerSpec) GetHostNetwork() bool {
+	if x != nil {
+		return x.HostNetwork
+	}
+	return false
+}
+
+func (x *ContainerSpec) GetPrivileged() bool {
+	if x != nil {
+		return x.Privileged
+	}
+	return false
+}
+
 type PostgresSpec struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	BinDir           string                 `protobuf:"bytes,1,opt,name=bin_dir,json=binDir,proto3" json:"bin_dir,omitempty"`
@@ -1684,7 +1784,7 @@ type PostgresSpec struct {
 
 func (x *PostgresSpec) Reset() {
 	*x = PostgresSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[13]
+	mi := &file_forestall_v1_types_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1696,7 +1796,7 @@ func (x *PostgresSpec) String() string {
 func (*PostgresSpec) ProtoMessage() {}
 
 func (x *PostgresSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[13]
+	mi := &file_forestall_v1_types_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1709,7 +1809,7 @@ func (x *PostgresSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PostgresSpec.ProtoReflect.Descriptor instead.
 func (*PostgresSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{13}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *PostgresSpec) GetBinDir() string {
@@ -1941,7 +2041,7 @@ type AdoptSpec struct {
 
 func (x *AdoptSpec) Reset() {
 	*x = AdoptSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[14]
+	mi := &file_forestall_v1_types_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1953,7 +2053,7 @@ func (x *AdoptSpec) String() string {
 func (*AdoptSpec) ProtoMessage() {}
 
 func (x *AdoptSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[14]
+	mi := &file_forestall_v1_types_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1966,7 +2066,7 @@ func (x *AdoptSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdoptSpec.ProtoReflect.Descriptor instead.
 func (*AdoptSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{14}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *AdoptSpec) GetNode() string {
@@ -2018,7 +2118,7 @@ type MySQLSpec struct {
 
 func (x *MySQLSpec) Reset() {
 	*x = MySQLSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[15]
+	mi := &file_forestall_v1_types_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2030,7 +2130,7 @@ func (x *MySQLSpec) String() string {
 func (*MySQLSpec) ProtoMessage() {}
 
 func (x *MySQLSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[15]
+	mi := &file_forestall_v1_types_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2043,7 +2143,7 @@ func (x *MySQLSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MySQLSpec.ProtoReflect.Descriptor instead.
 func (*MySQLSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{15}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *MySQLSpec) GetServer() string {
@@ -2203,7 +2303,7 @@ type RedisSpec struct {
 
 func (x *RedisSpec) Reset() {
 	*x = RedisSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[16]
+	mi := &file_forestall_v1_types_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2215,7 +2315,7 @@ func (x *RedisSpec) String() string {
 func (*RedisSpec) ProtoMessage() {}
 
 func (x *RedisSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[16]
+	mi := &file_forestall_v1_types_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2228,7 +2328,7 @@ func (x *RedisSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedisSpec.ProtoReflect.Descriptor instead.
 func (*RedisSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{16}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *RedisSpec) GetServer() string {
@@ -2348,7 +2448,7 @@ type RedisTLS struct {
 
 func (x *RedisTLS) Reset() {
 	*x = RedisTLS{}
-	mi := &file_forestall_v1_types_proto_msgTypes[17]
+	mi := &file_forestall_v1_types_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2360,7 +2460,7 @@ func (x *RedisTLS) String() string {
 func (*RedisTLS) ProtoMessage() {}
 
 func (x *RedisTLS) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[17]
+	mi := &file_forestall_v1_types_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2373,7 +2473,7 @@ func (x *RedisTLS) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedisTLS.ProtoReflect.Descriptor instead.
 func (*RedisTLS) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{17}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *RedisTLS) GetCertFile() string {
@@ -2410,7 +2510,7 @@ type RedisAdoptSpec struct {
 
 func (x *RedisAdoptSpec) Reset() {
 	*x = RedisAdoptSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[18]
+	mi := &file_forestall_v1_types_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2422,7 +2522,7 @@ func (x *RedisAdoptSpec) String() string {
 func (*RedisAdoptSpec) ProtoMessage() {}
 
 func (x *RedisAdoptSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[18]
+	mi := &file_forestall_v1_types_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2435,7 +2535,7 @@ func (x *RedisAdoptSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedisAdoptSpec.ProtoReflect.Descriptor instead.
 func (*RedisAdoptSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{18}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *RedisAdoptSpec) GetNode() string {
@@ -2480,7 +2580,7 @@ type ExternalSpec struct {
 
 func (x *ExternalSpec) Reset() {
 	*x = ExternalSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[19]
+	mi := &file_forestall_v1_types_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2492,7 +2592,7 @@ func (x *ExternalSpec) String() string {
 func (*ExternalSpec) ProtoMessage() {}
 
 func (x *ExternalSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[19]
+	mi := &file_forestall_v1_types_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2505,7 +2605,7 @@ func (x *ExternalSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExternalSpec.ProtoReflect.Descriptor instead.
 func (*ExternalSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{19}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ExternalSpec) GetEndpoints() []*ExternalEndpoint {
@@ -2560,7 +2660,7 @@ type ExternalEndpoint struct {
 
 func (x *ExternalEndpoint) Reset() {
 	*x = ExternalEndpoint{}
-	mi := &file_forestall_v1_types_proto_msgTypes[20]
+	mi := &file_forestall_v1_types_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2572,7 +2672,7 @@ func (x *ExternalEndpoint) String() string {
 func (*ExternalEndpoint) ProtoMessage() {}
 
 func (x *ExternalEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[20]
+	mi := &file_forestall_v1_types_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2585,7 +2685,7 @@ func (x *ExternalEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExternalEndpoint.ProtoReflect.Descriptor instead.
 func (*ExternalEndpoint) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{20}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ExternalEndpoint) GetAddress() string {
@@ -2664,7 +2764,7 @@ type SNMPSpec struct {
 
 func (x *SNMPSpec) Reset() {
 	*x = SNMPSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[21]
+	mi := &file_forestall_v1_types_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2676,7 +2776,7 @@ func (x *SNMPSpec) String() string {
 func (*SNMPSpec) ProtoMessage() {}
 
 func (x *SNMPSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[21]
+	mi := &file_forestall_v1_types_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2689,7 +2789,7 @@ func (x *SNMPSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SNMPSpec.ProtoReflect.Descriptor instead.
 func (*SNMPSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{21}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *SNMPSpec) GetCommunityFile() string {
@@ -2780,7 +2880,7 @@ type SystemdSpec struct {
 
 func (x *SystemdSpec) Reset() {
 	*x = SystemdSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[22]
+	mi := &file_forestall_v1_types_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2792,7 +2892,7 @@ func (x *SystemdSpec) String() string {
 func (*SystemdSpec) ProtoMessage() {}
 
 func (x *SystemdSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[22]
+	mi := &file_forestall_v1_types_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2805,7 +2905,7 @@ func (x *SystemdSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SystemdSpec.ProtoReflect.Descriptor instead.
 func (*SystemdSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{22}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *SystemdSpec) GetUnits() []*SystemdUnit {
@@ -2835,7 +2935,7 @@ type SystemdUnit struct {
 
 func (x *SystemdUnit) Reset() {
 	*x = SystemdUnit{}
-	mi := &file_forestall_v1_types_proto_msgTypes[23]
+	mi := &file_forestall_v1_types_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2847,7 +2947,7 @@ func (x *SystemdUnit) String() string {
 func (*SystemdUnit) ProtoMessage() {}
 
 func (x *SystemdUnit) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[23]
+	mi := &file_forestall_v1_types_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2860,7 +2960,7 @@ func (x *SystemdUnit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SystemdUnit.ProtoReflect.Descriptor instead.
 func (*SystemdUnit) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{23}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *SystemdUnit) GetName() string {
@@ -2906,7 +3006,7 @@ type RedisUser struct {
 
 func (x *RedisUser) Reset() {
 	*x = RedisUser{}
-	mi := &file_forestall_v1_types_proto_msgTypes[24]
+	mi := &file_forestall_v1_types_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2918,7 +3018,7 @@ func (x *RedisUser) String() string {
 func (*RedisUser) ProtoMessage() {}
 
 func (x *RedisUser) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[24]
+	mi := &file_forestall_v1_types_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2931,7 +3031,7 @@ func (x *RedisUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedisUser.ProtoReflect.Descriptor instead.
 func (*RedisUser) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{24}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *RedisUser) GetName() string {
@@ -2966,7 +3066,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_forestall_v1_types_proto_msgTypes[25]
+	mi := &file_forestall_v1_types_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2978,7 +3078,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[25]
+	mi := &file_forestall_v1_types_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2991,7 +3091,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{25}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Limits) GetMemory() int64 {
@@ -3029,7 +3129,7 @@ type HTTPCheck struct {
 
 func (x *HTTPCheck) Reset() {
 	*x = HTTPCheck{}
-	mi := &file_forestall_v1_types_proto_msgTypes[26]
+	mi := &file_forestall_v1_types_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3041,7 +3141,7 @@ func (x *HTTPCheck) String() string {
 func (*HTTPCheck) ProtoMessage() {}
 
 func (x *HTTPCheck) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[26]
+	mi := &file_forestall_v1_types_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3054,7 +3154,7 @@ func (x *HTTPCheck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HTTPCheck.ProtoReflect.Descriptor instead.
 func (*HTTPCheck) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{26}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *HTTPCheck) GetMethod() string {
@@ -3114,7 +3214,7 @@ type MetricsSpec struct {
 
 func (x *MetricsSpec) Reset() {
 	*x = MetricsSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[27]
+	mi := &file_forestall_v1_types_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3126,7 +3226,7 @@ func (x *MetricsSpec) String() string {
 func (*MetricsSpec) ProtoMessage() {}
 
 func (x *MetricsSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[27]
+	mi := &file_forestall_v1_types_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3139,7 +3239,7 @@ func (x *MetricsSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricsSpec.ProtoReflect.Descriptor instead.
 func (*MetricsSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{27}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *MetricsSpec) GetPath() string {
@@ -3201,7 +3301,7 @@ type MetricLimit struct {
 
 func (x *MetricLimit) Reset() {
 	*x = MetricLimit{}
-	mi := &file_forestall_v1_types_proto_msgTypes[28]
+	mi := &file_forestall_v1_types_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3213,7 +3313,7 @@ func (x *MetricLimit) String() string {
 func (*MetricLimit) ProtoMessage() {}
 
 func (x *MetricLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[28]
+	mi := &file_forestall_v1_types_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3226,7 +3326,7 @@ func (x *MetricLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricLimit.ProtoReflect.Descriptor instead.
 func (*MetricLimit) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{28}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *MetricLimit) GetMetric() string {
@@ -3260,7 +3360,7 @@ type ProbeSpec struct {
 
 func (x *ProbeSpec) Reset() {
 	*x = ProbeSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[29]
+	mi := &file_forestall_v1_types_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3272,7 +3372,7 @@ func (x *ProbeSpec) String() string {
 func (*ProbeSpec) ProtoMessage() {}
 
 func (x *ProbeSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[29]
+	mi := &file_forestall_v1_types_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3285,7 +3385,7 @@ func (x *ProbeSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProbeSpec.ProtoReflect.Descriptor instead.
 func (*ProbeSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{29}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ProbeSpec) GetName() string {
@@ -3383,7 +3483,7 @@ type ListenSpec struct {
 
 func (x *ListenSpec) Reset() {
 	*x = ListenSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[30]
+	mi := &file_forestall_v1_types_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3395,7 +3495,7 @@ func (x *ListenSpec) String() string {
 func (*ListenSpec) ProtoMessage() {}
 
 func (x *ListenSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[30]
+	mi := &file_forestall_v1_types_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3408,7 +3508,7 @@ func (x *ListenSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListenSpec.ProtoReflect.Descriptor instead.
 func (*ListenSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{30}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ListenSpec) GetAddress() string {
@@ -3584,7 +3684,7 @@ type ReadOnlySpec struct {
 
 func (x *ReadOnlySpec) Reset() {
 	*x = ReadOnlySpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[31]
+	mi := &file_forestall_v1_types_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3596,7 +3696,7 @@ func (x *ReadOnlySpec) String() string {
 func (*ReadOnlySpec) ProtoMessage() {}
 
 func (x *ReadOnlySpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[31]
+	mi := &file_forestall_v1_types_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3609,7 +3709,7 @@ func (x *ReadOnlySpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadOnlySpec.ProtoReflect.Descriptor instead.
 func (*ReadOnlySpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{31}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ReadOnlySpec) GetAddress() string {
@@ -3643,7 +3743,7 @@ type RoleChecksSpec struct {
 
 func (x *RoleChecksSpec) Reset() {
 	*x = RoleChecksSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[32]
+	mi := &file_forestall_v1_types_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3655,7 +3755,7 @@ func (x *RoleChecksSpec) String() string {
 func (*RoleChecksSpec) ProtoMessage() {}
 
 func (x *RoleChecksSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[32]
+	mi := &file_forestall_v1_types_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3668,7 +3768,7 @@ func (x *RoleChecksSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoleChecksSpec.ProtoReflect.Descriptor instead.
 func (*RoleChecksSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{32}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *RoleChecksSpec) GetAddress() string {
@@ -3701,7 +3801,7 @@ type StandbyRule struct {
 
 func (x *StandbyRule) Reset() {
 	*x = StandbyRule{}
-	mi := &file_forestall_v1_types_proto_msgTypes[33]
+	mi := &file_forestall_v1_types_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3713,7 +3813,7 @@ func (x *StandbyRule) String() string {
 func (*StandbyRule) ProtoMessage() {}
 
 func (x *StandbyRule) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[33]
+	mi := &file_forestall_v1_types_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3726,7 +3826,7 @@ func (x *StandbyRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyRule.ProtoReflect.Descriptor instead.
 func (*StandbyRule) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{33}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *StandbyRule) GetWhen() *StandbyWhen {
@@ -3845,7 +3945,7 @@ type HostSelector struct {
 
 func (x *HostSelector) Reset() {
 	*x = HostSelector{}
-	mi := &file_forestall_v1_types_proto_msgTypes[34]
+	mi := &file_forestall_v1_types_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3857,7 +3957,7 @@ func (x *HostSelector) String() string {
 func (*HostSelector) ProtoMessage() {}
 
 func (x *HostSelector) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[34]
+	mi := &file_forestall_v1_types_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3870,7 +3970,7 @@ func (x *HostSelector) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostSelector.ProtoReflect.Descriptor instead.
 func (*HostSelector) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{34}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *HostSelector) GetNames() []string {
@@ -3900,7 +4000,7 @@ type StandbyOptions struct {
 
 func (x *StandbyOptions) Reset() {
 	*x = StandbyOptions{}
-	mi := &file_forestall_v1_types_proto_msgTypes[35]
+	mi := &file_forestall_v1_types_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3912,7 +4012,7 @@ func (x *StandbyOptions) String() string {
 func (*StandbyOptions) ProtoMessage() {}
 
 func (x *StandbyOptions) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[35]
+	mi := &file_forestall_v1_types_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3925,7 +4025,7 @@ func (x *StandbyOptions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyOptions.ProtoReflect.Descriptor instead.
 func (*StandbyOptions) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{35}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *StandbyOptions) GetPriority() int32 {
@@ -3967,7 +4067,7 @@ type StandbyWhen struct {
 
 func (x *StandbyWhen) Reset() {
 	*x = StandbyWhen{}
-	mi := &file_forestall_v1_types_proto_msgTypes[36]
+	mi := &file_forestall_v1_types_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3979,7 +4079,7 @@ func (x *StandbyWhen) String() string {
 func (*StandbyWhen) ProtoMessage() {}
 
 func (x *StandbyWhen) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[36]
+	mi := &file_forestall_v1_types_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3992,7 +4092,7 @@ func (x *StandbyWhen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyWhen.ProtoReflect.Descriptor instead.
 func (*StandbyWhen) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{36}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *StandbyWhen) GetScore() int32 {
@@ -4026,7 +4126,7 @@ type StandbyMinimum struct {
 
 func (x *StandbyMinimum) Reset() {
 	*x = StandbyMinimum{}
-	mi := &file_forestall_v1_types_proto_msgTypes[37]
+	mi := &file_forestall_v1_types_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4038,7 +4138,7 @@ func (x *StandbyMinimum) String() string {
 func (*StandbyMinimum) ProtoMessage() {}
 
 func (x *StandbyMinimum) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[37]
+	mi := &file_forestall_v1_types_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4051,7 +4151,7 @@ func (x *StandbyMinimum) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyMinimum.ProtoReflect.Descriptor instead.
 func (*StandbyMinimum) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{37}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *StandbyMinimum) GetRequestsPerSecond() int32 {
@@ -4099,7 +4199,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_forestall_v1_types_proto_msgTypes[38]
+	mi := &file_forestall_v1_types_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4111,7 +4211,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[38]
+	mi := &file_forestall_v1_types_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4124,7 +4224,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{38}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Policy) GetPrediction() string {
@@ -4298,7 +4398,7 @@ type Suspicion struct {
 
 func (x *Suspicion) Reset() {
 	*x = Suspicion{}
-	mi := &file_forestall_v1_types_proto_msgTypes[39]
+	mi := &file_forestall_v1_types_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4310,7 +4410,7 @@ func (x *Suspicion) String() string {
 func (*Suspicion) ProtoMessage() {}
 
 func (x *Suspicion) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[39]
+	mi := &file_forestall_v1_types_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4323,7 +4423,7 @@ func (x *Suspicion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Suspicion.ProtoReflect.Descriptor instead.
 func (*Suspicion) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{39}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Suspicion) GetK() int32 {
@@ -4353,7 +4453,7 @@ type OnFailure struct {
 
 func (x *OnFailure) Reset() {
 	*x = OnFailure{}
-	mi := &file_forestall_v1_types_proto_msgTypes[40]
+	mi := &file_forestall_v1_types_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4365,7 +4465,7 @@ func (x *OnFailure) String() string {
 func (*OnFailure) ProtoMessage() {}
 
 func (x *OnFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[40]
+	mi := &file_forestall_v1_types_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4378,7 +4478,7 @@ func (x *OnFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OnFailure.ProtoReflect.Descriptor instead.
 func (*OnFailure) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{40}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *OnFailure) GetAction() string {
@@ -4427,7 +4527,7 @@ type Canary struct {
 
 func (x *Canary) Reset() {
 	*x = Canary{}
-	mi := &file_forestall_v1_types_proto_msgTypes[41]
+	mi := &file_forestall_v1_types_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4439,7 +4539,7 @@ func (x *Canary) String() string {
 func (*Canary) ProtoMessage() {}
 
 func (x *Canary) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[41]
+	mi := &file_forestall_v1_types_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4452,7 +4552,7 @@ func (x *Canary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Canary.ProtoReflect.Descriptor instead.
 func (*Canary) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{41}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Canary) GetWeight() int32 {
@@ -4488,7 +4588,7 @@ type Ramp struct {
 
 func (x *Ramp) Reset() {
 	*x = Ramp{}
-	mi := &file_forestall_v1_types_proto_msgTypes[42]
+	mi := &file_forestall_v1_types_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4500,7 +4600,7 @@ func (x *Ramp) String() string {
 func (*Ramp) ProtoMessage() {}
 
 func (x *Ramp) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[42]
+	mi := &file_forestall_v1_types_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4513,7 +4613,7 @@ func (x *Ramp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ramp.ProtoReflect.Descriptor instead.
 func (*Ramp) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{42}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Ramp) GetSteps() []int32 {
@@ -4554,7 +4654,7 @@ type FailbackPolicy struct {
 
 func (x *FailbackPolicy) Reset() {
 	*x = FailbackPolicy{}
-	mi := &file_forestall_v1_types_proto_msgTypes[43]
+	mi := &file_forestall_v1_types_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4566,7 +4666,7 @@ func (x *FailbackPolicy) String() string {
 func (*FailbackPolicy) ProtoMessage() {}
 
 func (x *FailbackPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[43]
+	mi := &file_forestall_v1_types_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4579,7 +4679,7 @@ func (x *FailbackPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailbackPolicy.ProtoReflect.Descriptor instead.
 func (*FailbackPolicy) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{43}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *FailbackPolicy) GetMode() string {
@@ -4607,7 +4707,7 @@ type Benefit struct {
 
 func (x *Benefit) Reset() {
 	*x = Benefit{}
-	mi := &file_forestall_v1_types_proto_msgTypes[44]
+	mi := &file_forestall_v1_types_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4619,7 +4719,7 @@ func (x *Benefit) String() string {
 func (*Benefit) ProtoMessage() {}
 
 func (x *Benefit) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[44]
+	mi := &file_forestall_v1_types_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4632,7 +4732,7 @@ func (x *Benefit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Benefit.ProtoReflect.Descriptor instead.
 func (*Benefit) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{44}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Benefit) GetOutageCost() float64 {
@@ -4667,7 +4767,7 @@ type Window struct {
 
 func (x *Window) Reset() {
 	*x = Window{}
-	mi := &file_forestall_v1_types_proto_msgTypes[45]
+	mi := &file_forestall_v1_types_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4679,7 +4779,7 @@ func (x *Window) String() string {
 func (*Window) ProtoMessage() {}
 
 func (x *Window) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[45]
+	mi := &file_forestall_v1_types_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4692,7 +4792,7 @@ func (x *Window) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Window.ProtoReflect.Descriptor instead.
 func (*Window) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{45}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Window) GetDays() []string {
@@ -4773,7 +4873,7 @@ type Group struct {
 
 func (x *Group) Reset() {
 	*x = Group{}
-	mi := &file_forestall_v1_types_proto_msgTypes[46]
+	mi := &file_forestall_v1_types_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4785,7 +4885,7 @@ func (x *Group) String() string {
 func (*Group) ProtoMessage() {}
 
 func (x *Group) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[46]
+	mi := &file_forestall_v1_types_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4798,7 +4898,7 @@ func (x *Group) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Group.ProtoReflect.Descriptor instead.
 func (*Group) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{46}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Group) GetSpec() *GroupSpec {
@@ -5119,7 +5219,7 @@ type GroupLoad struct {
 
 func (x *GroupLoad) Reset() {
 	*x = GroupLoad{}
-	mi := &file_forestall_v1_types_proto_msgTypes[47]
+	mi := &file_forestall_v1_types_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5131,7 +5231,7 @@ func (x *GroupLoad) String() string {
 func (*GroupLoad) ProtoMessage() {}
 
 func (x *GroupLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[47]
+	mi := &file_forestall_v1_types_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5144,7 +5244,7 @@ func (x *GroupLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupLoad.ProtoReflect.Descriptor instead.
 func (*GroupLoad) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{47}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *GroupLoad) GetRate() float64 {
@@ -5211,7 +5311,7 @@ type Timing struct {
 
 func (x *Timing) Reset() {
 	*x = Timing{}
-	mi := &file_forestall_v1_types_proto_msgTypes[48]
+	mi := &file_forestall_v1_types_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5223,7 +5323,7 @@ func (x *Timing) String() string {
 func (*Timing) ProtoMessage() {}
 
 func (x *Timing) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[48]
+	mi := &file_forestall_v1_types_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5236,7 +5336,7 @@ func (x *Timing) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Timing.ProtoReflect.Descriptor instead.
 func (*Timing) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{48}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Timing) GetLongDefaults() bool {
@@ -5295,7 +5395,7 @@ type ReadEndpoint struct {
 
 func (x *ReadEndpoint) Reset() {
 	*x = ReadEndpoint{}
-	mi := &file_forestall_v1_types_proto_msgTypes[49]
+	mi := &file_forestall_v1_types_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5307,7 +5407,7 @@ func (x *ReadEndpoint) String() string {
 func (*ReadEndpoint) ProtoMessage() {}
 
 func (x *ReadEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[49]
+	mi := &file_forestall_v1_types_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5320,7 +5420,7 @@ func (x *ReadEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadEndpoint.ProtoReflect.Descriptor instead.
 func (*ReadEndpoint) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{49}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ReadEndpoint) GetResource() string {
@@ -5372,7 +5472,7 @@ type Recovery struct {
 
 func (x *Recovery) Reset() {
 	*x = Recovery{}
-	mi := &file_forestall_v1_types_proto_msgTypes[50]
+	mi := &file_forestall_v1_types_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5384,7 +5484,7 @@ func (x *Recovery) String() string {
 func (*Recovery) ProtoMessage() {}
 
 func (x *Recovery) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[50]
+	mi := &file_forestall_v1_types_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5397,7 +5497,7 @@ func (x *Recovery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recovery.ProtoReflect.Descriptor instead.
 func (*Recovery) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{50}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Recovery) GetCause() string {
@@ -5440,7 +5540,7 @@ type Found struct {
 
 func (x *Found) Reset() {
 	*x = Found{}
-	mi := &file_forestall_v1_types_proto_msgTypes[51]
+	mi := &file_forestall_v1_types_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5452,7 +5552,7 @@ func (x *Found) String() string {
 func (*Found) ProtoMessage() {}
 
 func (x *Found) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[51]
+	mi := &file_forestall_v1_types_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5465,7 +5565,7 @@ func (x *Found) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Found.ProtoReflect.Descriptor instead.
 func (*Found) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{51}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Found) GetResource() *Resource {
@@ -5504,7 +5604,7 @@ type SyncState struct {
 
 func (x *SyncState) Reset() {
 	*x = SyncState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[52]
+	mi := &file_forestall_v1_types_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5516,7 +5616,7 @@ func (x *SyncState) String() string {
 func (*SyncState) ProtoMessage() {}
 
 func (x *SyncState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[52]
+	mi := &file_forestall_v1_types_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5529,7 +5629,7 @@ func (x *SyncState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncState.ProtoReflect.Descriptor instead.
 func (*SyncState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{52}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *SyncState) GetWriter() string {
@@ -5589,7 +5689,7 @@ type ControlLoss struct {
 
 func (x *ControlLoss) Reset() {
 	*x = ControlLoss{}
-	mi := &file_forestall_v1_types_proto_msgTypes[53]
+	mi := &file_forestall_v1_types_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5601,7 +5701,7 @@ func (x *ControlLoss) String() string {
 func (*ControlLoss) ProtoMessage() {}
 
 func (x *ControlLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[53]
+	mi := &file_forestall_v1_types_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5614,7 +5714,7 @@ func (x *ControlLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlLoss.ProtoReflect.Descriptor instead.
 func (*ControlLoss) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{53}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ControlLoss) GetEpoch() uint64 {
@@ -5705,7 +5805,7 @@ type Resource struct {
 
 func (x *Resource) Reset() {
 	*x = Resource{}
-	mi := &file_forestall_v1_types_proto_msgTypes[54]
+	mi := &file_forestall_v1_types_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5717,7 +5817,7 @@ func (x *Resource) String() string {
 func (*Resource) ProtoMessage() {}
 
 func (x *Resource) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[54]
+	mi := &file_forestall_v1_types_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5730,7 +5830,7 @@ func (x *Resource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resource.ProtoReflect.Descriptor instead.
 func (*Resource) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{54}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Resource) GetId() string {
@@ -6020,7 +6120,7 @@ type RepairFailure struct {
 
 func (x *RepairFailure) Reset() {
 	*x = RepairFailure{}
-	mi := &file_forestall_v1_types_proto_msgTypes[55]
+	mi := &file_forestall_v1_types_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6032,7 +6132,7 @@ func (x *RepairFailure) String() string {
 func (*RepairFailure) ProtoMessage() {}
 
 func (x *RepairFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[55]
+	mi := &file_forestall_v1_types_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6045,7 +6145,7 @@ func (x *RepairFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairFailure.ProtoReflect.Descriptor instead.
 func (*RepairFailure) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{55}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *RepairFailure) GetCause() string {
@@ -6109,7 +6209,7 @@ type Evidence struct {
 
 func (x *Evidence) Reset() {
 	*x = Evidence{}
-	mi := &file_forestall_v1_types_proto_msgTypes[56]
+	mi := &file_forestall_v1_types_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6121,7 +6221,7 @@ func (x *Evidence) String() string {
 func (*Evidence) ProtoMessage() {}
 
 func (x *Evidence) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[56]
+	mi := &file_forestall_v1_types_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6134,7 +6234,7 @@ func (x *Evidence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Evidence.ProtoReflect.Descriptor instead.
 func (*Evidence) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{56}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Evidence) GetResource() string {
@@ -6276,7 +6376,7 @@ type Forecast struct {
 
 func (x *Forecast) Reset() {
 	*x = Forecast{}
-	mi := &file_forestall_v1_types_proto_msgTypes[57]
+	mi := &file_forestall_v1_types_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6288,7 +6388,7 @@ func (x *Forecast) String() string {
 func (*Forecast) ProtoMessage() {}
 
 func (x *Forecast) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[57]
+	mi := &file_forestall_v1_types_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6301,7 +6401,7 @@ func (x *Forecast) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forecast.ProtoReflect.Descriptor instead.
 func (*Forecast) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{57}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Forecast) GetMedian() *durationpb.Duration {
@@ -6360,7 +6460,7 @@ type FailureScore struct {
 
 func (x *FailureScore) Reset() {
 	*x = FailureScore{}
-	mi := &file_forestall_v1_types_proto_msgTypes[58]
+	mi := &file_forestall_v1_types_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6372,7 +6472,7 @@ func (x *FailureScore) String() string {
 func (*FailureScore) ProtoMessage() {}
 
 func (x *FailureScore) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[58]
+	mi := &file_forestall_v1_types_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6385,7 +6485,7 @@ func (x *FailureScore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailureScore.ProtoReflect.Descriptor instead.
 func (*FailureScore) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{58}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *FailureScore) GetResource() string {
@@ -6484,7 +6584,7 @@ type NodeRisk struct {
 
 func (x *NodeRisk) Reset() {
 	*x = NodeRisk{}
-	mi := &file_forestall_v1_types_proto_msgTypes[59]
+	mi := &file_forestall_v1_types_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6496,7 +6596,7 @@ func (x *NodeRisk) String() string {
 func (*NodeRisk) ProtoMessage() {}
 
 func (x *NodeRisk) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[59]
+	mi := &file_forestall_v1_types_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6509,7 +6609,7 @@ func (x *NodeRisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRisk.ProtoReflect.Descriptor instead.
 func (*NodeRisk) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{59}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *NodeRisk) GetPercent() float64 {
@@ -6539,7 +6639,7 @@ type WatchedSeries struct {
 
 func (x *WatchedSeries) Reset() {
 	*x = WatchedSeries{}
-	mi := &file_forestall_v1_types_proto_msgTypes[60]
+	mi := &file_forestall_v1_types_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6551,7 +6651,7 @@ func (x *WatchedSeries) String() string {
 func (*WatchedSeries) ProtoMessage() {}
 
 func (x *WatchedSeries) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[60]
+	mi := &file_forestall_v1_types_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6564,7 +6664,7 @@ func (x *WatchedSeries) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchedSeries.ProtoReflect.Descriptor instead.
 func (*WatchedSeries) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{60}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *WatchedSeries) GetResource() string {
@@ -6609,7 +6709,7 @@ type HostReport struct {
 
 func (x *HostReport) Reset() {
 	*x = HostReport{}
-	mi := &file_forestall_v1_types_proto_msgTypes[61]
+	mi := &file_forestall_v1_types_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6621,7 +6721,7 @@ func (x *HostReport) String() string {
 func (*HostReport) ProtoMessage() {}
 
 func (x *HostReport) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[61]
+	mi := &file_forestall_v1_types_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6634,7 +6734,7 @@ func (x *HostReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostReport.ProtoReflect.Descriptor instead.
 func (*HostReport) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{61}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *HostReport) GetRisk() *NodeRisk {
@@ -6689,7 +6789,7 @@ type KeptFiles struct {
 
 func (x *KeptFiles) Reset() {
 	*x = KeptFiles{}
-	mi := &file_forestall_v1_types_proto_msgTypes[62]
+	mi := &file_forestall_v1_types_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6701,7 +6801,7 @@ func (x *KeptFiles) String() string {
 func (*KeptFiles) ProtoMessage() {}
 
 func (x *KeptFiles) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[62]
+	mi := &file_forestall_v1_types_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6714,7 +6814,7 @@ func (x *KeptFiles) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeptFiles.ProtoReflect.Descriptor instead.
 func (*KeptFiles) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{62}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *KeptFiles) GetId() string {
@@ -6784,7 +6884,7 @@ type KeptReport struct {
 
 func (x *KeptReport) Reset() {
 	*x = KeptReport{}
-	mi := &file_forestall_v1_types_proto_msgTypes[63]
+	mi := &file_forestall_v1_types_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6796,7 +6896,7 @@ func (x *KeptReport) String() string {
 func (*KeptReport) ProtoMessage() {}
 
 func (x *KeptReport) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[63]
+	mi := &file_forestall_v1_types_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6809,7 +6909,7 @@ func (x *KeptReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeptReport.ProtoReflect.Descriptor instead.
 func (*KeptReport) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{63}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *KeptReport) GetFiles() []*KeptFiles {
@@ -6838,7 +6938,7 @@ type WatchdogCheck struct {
 
 func (x *WatchdogCheck) Reset() {
 	*x = WatchdogCheck{}
-	mi := &file_forestall_v1_types_proto_msgTypes[64]
+	mi := &file_forestall_v1_types_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6850,7 +6950,7 @@ func (x *WatchdogCheck) String() string {
 func (*WatchdogCheck) ProtoMessage() {}
 
 func (x *WatchdogCheck) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[64]
+	mi := &file_forestall_v1_types_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6863,7 +6963,7 @@ func (x *WatchdogCheck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchdogCheck.ProtoReflect.Descriptor instead.
 func (*WatchdogCheck) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{64}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *WatchdogCheck) GetDevice() string {
@@ -6900,7 +7000,7 @@ type ShadowScore struct {
 
 func (x *ShadowScore) Reset() {
 	*x = ShadowScore{}
-	mi := &file_forestall_v1_types_proto_msgTypes[65]
+	mi := &file_forestall_v1_types_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6912,7 +7012,7 @@ func (x *ShadowScore) String() string {
 func (*ShadowScore) ProtoMessage() {}
 
 func (x *ShadowScore) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[65]
+	mi := &file_forestall_v1_types_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6925,7 +7025,7 @@ func (x *ShadowScore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShadowScore.ProtoReflect.Descriptor instead.
 func (*ShadowScore) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{65}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ShadowScore) GetModel() string {
@@ -6975,7 +7075,7 @@ type Contribution struct {
 
 func (x *Contribution) Reset() {
 	*x = Contribution{}
-	mi := &file_forestall_v1_types_proto_msgTypes[66]
+	mi := &file_forestall_v1_types_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6987,7 +7087,7 @@ func (x *Contribution) String() string {
 func (*Contribution) ProtoMessage() {}
 
 func (x *Contribution) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[66]
+	mi := &file_forestall_v1_types_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7000,7 +7100,7 @@ func (x *Contribution) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Contribution.ProtoReflect.Descriptor instead.
 func (*Contribution) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{66}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Contribution) GetSignal() string {
@@ -7068,7 +7168,7 @@ type Observed struct {
 
 func (x *Observed) Reset() {
 	*x = Observed{}
-	mi := &file_forestall_v1_types_proto_msgTypes[67]
+	mi := &file_forestall_v1_types_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7080,7 +7180,7 @@ func (x *Observed) String() string {
 func (*Observed) ProtoMessage() {}
 
 func (x *Observed) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[67]
+	mi := &file_forestall_v1_types_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7093,7 +7193,7 @@ func (x *Observed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Observed.ProtoReflect.Descriptor instead.
 func (*Observed) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{67}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Observed) GetResource() string {
@@ -7310,7 +7410,7 @@ type ChecksumState struct {
 
 func (x *ChecksumState) Reset() {
 	*x = ChecksumState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[68]
+	mi := &file_forestall_v1_types_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7322,7 +7422,7 @@ func (x *ChecksumState) String() string {
 func (*ChecksumState) ProtoMessage() {}
 
 func (x *ChecksumState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[68]
+	mi := &file_forestall_v1_types_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7335,7 +7435,7 @@ func (x *ChecksumState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChecksumState.ProtoReflect.Descriptor instead.
 func (*ChecksumState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{68}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ChecksumState) GetFailed() []string {
@@ -7367,7 +7467,7 @@ type BrokenGlass struct {
 
 func (x *BrokenGlass) Reset() {
 	*x = BrokenGlass{}
-	mi := &file_forestall_v1_types_proto_msgTypes[69]
+	mi := &file_forestall_v1_types_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7379,7 +7479,7 @@ func (x *BrokenGlass) String() string {
 func (*BrokenGlass) ProtoMessage() {}
 
 func (x *BrokenGlass) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[69]
+	mi := &file_forestall_v1_types_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7392,7 +7492,7 @@ func (x *BrokenGlass) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrokenGlass.ProtoReflect.Descriptor instead.
 func (*BrokenGlass) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{69}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *BrokenGlass) GetId() string {
@@ -7463,7 +7563,7 @@ type DataState struct {
 
 func (x *DataState) Reset() {
 	*x = DataState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[70]
+	mi := &file_forestall_v1_types_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7475,7 +7575,7 @@ func (x *DataState) String() string {
 func (*DataState) ProtoMessage() {}
 
 func (x *DataState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[70]
+	mi := &file_forestall_v1_types_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7488,7 +7588,7 @@ func (x *DataState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DataState.ProtoReflect.Descriptor instead.
 func (*DataState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{70}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *DataState) GetRole() string {
@@ -7621,7 +7721,7 @@ type Synchrony struct {
 
 func (x *Synchrony) Reset() {
 	*x = Synchrony{}
-	mi := &file_forestall_v1_types_proto_msgTypes[71]
+	mi := &file_forestall_v1_types_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7633,7 +7733,7 @@ func (x *Synchrony) String() string {
 func (*Synchrony) ProtoMessage() {}
 
 func (x *Synchrony) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[71]
+	mi := &file_forestall_v1_types_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7646,7 +7746,7 @@ func (x *Synchrony) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Synchrony.ProtoReflect.Descriptor instead.
 func (*Synchrony) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{71}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Synchrony) GetK() int32 {
@@ -7674,7 +7774,7 @@ type Position struct {
 
 func (x *Position) Reset() {
 	*x = Position{}
-	mi := &file_forestall_v1_types_proto_msgTypes[72]
+	mi := &file_forestall_v1_types_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7686,7 +7786,7 @@ func (x *Position) String() string {
 func (*Position) ProtoMessage() {}
 
 func (x *Position) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[72]
+	mi := &file_forestall_v1_types_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7699,7 +7799,7 @@ func (x *Position) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Position.ProtoReflect.Descriptor instead.
 func (*Position) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{72}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Position) GetTimeline() uint32 {
@@ -7772,7 +7872,7 @@ type Operation struct {
 
 func (x *Operation) Reset() {
 	*x = Operation{}
-	mi := &file_forestall_v1_types_proto_msgTypes[73]
+	mi := &file_forestall_v1_types_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7784,7 +7884,7 @@ func (x *Operation) String() string {
 func (*Operation) ProtoMessage() {}
 
 func (x *Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[73]
+	mi := &file_forestall_v1_types_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7797,7 +7897,7 @@ func (x *Operation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operation.ProtoReflect.Descriptor instead.
 func (*Operation) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{73}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Operation) GetId() string {
@@ -8135,7 +8235,7 @@ type CanaryCheck struct {
 
 func (x *CanaryCheck) Reset() {
 	*x = CanaryCheck{}
-	mi := &file_forestall_v1_types_proto_msgTypes[74]
+	mi := &file_forestall_v1_types_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8147,7 +8247,7 @@ func (x *CanaryCheck) String() string {
 func (*CanaryCheck) ProtoMessage() {}
 
 func (x *CanaryCheck) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[74]
+	mi := &file_forestall_v1_types_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8160,7 +8260,7 @@ func (x *CanaryCheck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CanaryCheck.ProtoReflect.Descriptor instead.
 func (*CanaryCheck) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{74}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *CanaryCheck) GetName() string {
@@ -8210,7 +8310,7 @@ type RolloutProgress struct {
 
 func (x *RolloutProgress) Reset() {
 	*x = RolloutProgress{}
-	mi := &file_forestall_v1_types_proto_msgTypes[75]
+	mi := &file_forestall_v1_types_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8222,7 +8322,7 @@ func (x *RolloutProgress) String() string {
 func (*RolloutProgress) ProtoMessage() {}
 
 func (x *RolloutProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[75]
+	mi := &file_forestall_v1_types_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8235,7 +8335,7 @@ func (x *RolloutProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutProgress.ProtoReflect.Descriptor instead.
 func (*RolloutProgress) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{75}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *RolloutProgress) GetFrom() *Version {
@@ -8319,7 +8419,7 @@ type Version struct {
 
 func (x *Version) Reset() {
 	*x = Version{}
-	mi := &file_forestall_v1_types_proto_msgTypes[76]
+	mi := &file_forestall_v1_types_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8331,7 +8431,7 @@ func (x *Version) String() string {
 func (*Version) ProtoMessage() {}
 
 func (x *Version) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[76]
+	mi := &file_forestall_v1_types_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8344,7 +8444,7 @@ func (x *Version) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Version.ProtoReflect.Descriptor instead.
 func (*Version) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{76}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Version) GetArtifact() string {
@@ -8375,7 +8475,7 @@ type Revisions struct {
 
 func (x *Revisions) Reset() {
 	*x = Revisions{}
-	mi := &file_forestall_v1_types_proto_msgTypes[77]
+	mi := &file_forestall_v1_types_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8387,7 +8487,7 @@ func (x *Revisions) String() string {
 func (*Revisions) ProtoMessage() {}
 
 func (x *Revisions) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[77]
+	mi := &file_forestall_v1_types_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8400,7 +8500,7 @@ func (x *Revisions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revisions.ProtoReflect.Descriptor instead.
 func (*Revisions) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{77}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *Revisions) GetLatest() int32 {
@@ -8449,7 +8549,7 @@ type Revision struct {
 
 func (x *Revision) Reset() {
 	*x = Revision{}
-	mi := &file_forestall_v1_types_proto_msgTypes[78]
+	mi := &file_forestall_v1_types_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8461,7 +8561,7 @@ func (x *Revision) String() string {
 func (*Revision) ProtoMessage() {}
 
 func (x *Revision) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[78]
+	mi := &file_forestall_v1_types_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8474,7 +8574,7 @@ func (x *Revision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revision.ProtoReflect.Descriptor instead.
 func (*Revision) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{78}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Revision) GetNumber() int32 {
@@ -8506,7 +8606,7 @@ type ManualFailover struct {
 
 func (x *ManualFailover) Reset() {
 	*x = ManualFailover{}
-	mi := &file_forestall_v1_types_proto_msgTypes[79]
+	mi := &file_forestall_v1_types_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8518,7 +8618,7 @@ func (x *ManualFailover) String() string {
 func (*ManualFailover) ProtoMessage() {}
 
 func (x *ManualFailover) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[79]
+	mi := &file_forestall_v1_types_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8531,7 +8631,7 @@ func (x *ManualFailover) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManualFailover.ProtoReflect.Descriptor instead.
 func (*ManualFailover) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{79}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ManualFailover) GetAcceptDataLoss() bool {
@@ -8572,7 +8672,7 @@ type RolloutSpec struct {
 
 func (x *RolloutSpec) Reset() {
 	*x = RolloutSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[80]
+	mi := &file_forestall_v1_types_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8584,7 +8684,7 @@ func (x *RolloutSpec) String() string {
 func (*RolloutSpec) ProtoMessage() {}
 
 func (x *RolloutSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[80]
+	mi := &file_forestall_v1_types_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8597,7 +8697,7 @@ func (x *RolloutSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutSpec.ProtoReflect.Descriptor instead.
 func (*RolloutSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{80}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *RolloutSpec) GetArtifact() string {
@@ -8670,7 +8770,7 @@ type StepRecord struct {
 
 func (x *StepRecord) Reset() {
 	*x = StepRecord{}
-	mi := &file_forestall_v1_types_proto_msgTypes[81]
+	mi := &file_forestall_v1_types_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8682,7 +8782,7 @@ func (x *StepRecord) String() string {
 func (*StepRecord) ProtoMessage() {}
 
 func (x *StepRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[81]
+	mi := &file_forestall_v1_types_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8695,7 +8795,7 @@ func (x *StepRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepRecord.ProtoReflect.Descriptor instead.
 func (*StepRecord) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{81}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *StepRecord) GetName() string {
@@ -8752,7 +8852,7 @@ type Outcome struct {
 
 func (x *Outcome) Reset() {
 	*x = Outcome{}
-	mi := &file_forestall_v1_types_proto_msgTypes[82]
+	mi := &file_forestall_v1_types_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8764,7 +8864,7 @@ func (x *Outcome) String() string {
 func (*Outcome) ProtoMessage() {}
 
 func (x *Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[82]
+	mi := &file_forestall_v1_types_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8777,7 +8877,7 @@ func (x *Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outcome.ProtoReflect.Descriptor instead.
 func (*Outcome) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{82}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Outcome) GetLabel() string {
@@ -8840,7 +8940,7 @@ type Decision struct {
 
 func (x *Decision) Reset() {
 	*x = Decision{}
-	mi := &file_forestall_v1_types_proto_msgTypes[83]
+	mi := &file_forestall_v1_types_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8852,7 +8952,7 @@ func (x *Decision) String() string {
 func (*Decision) ProtoMessage() {}
 
 func (x *Decision) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[83]
+	mi := &file_forestall_v1_types_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8865,7 +8965,7 @@ func (x *Decision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Decision.ProtoReflect.Descriptor instead.
 func (*Decision) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{83}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Decision) GetId() string {
@@ -9049,7 +9149,7 @@ type Guard struct {
 
 func (x *Guard) Reset() {
 	*x = Guard{}
-	mi := &file_forestall_v1_types_proto_msgTypes[84]
+	mi := &file_forestall_v1_types_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9061,7 +9161,7 @@ func (x *Guard) String() string {
 func (*Guard) ProtoMessage() {}
 
 func (x *Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[84]
+	mi := &file_forestall_v1_types_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9074,7 +9174,7 @@ func (x *Guard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Guard.ProtoReflect.Descriptor instead.
 func (*Guard) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{84}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *Guard) GetName() string {
@@ -9128,7 +9228,7 @@ type Hold struct {
 
 func (x *Hold) Reset() {
 	*x = Hold{}
-	mi := &file_forestall_v1_types_proto_msgTypes[85]
+	mi := &file_forestall_v1_types_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9140,7 +9240,7 @@ func (x *Hold) String() string {
 func (*Hold) ProtoMessage() {}
 
 func (x *Hold) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[85]
+	mi := &file_forestall_v1_types_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9153,7 +9253,7 @@ func (x *Hold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hold.ProtoReflect.Descriptor instead.
 func (*Hold) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{85}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *Hold) GetMode() string {
@@ -9224,7 +9324,7 @@ type Storm struct {
 
 func (x *Storm) Reset() {
 	*x = Storm{}
-	mi := &file_forestall_v1_types_proto_msgTypes[86]
+	mi := &file_forestall_v1_types_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9236,7 +9336,7 @@ func (x *Storm) String() string {
 func (*Storm) ProtoMessage() {}
 
 func (x *Storm) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[86]
+	mi := &file_forestall_v1_types_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9249,7 +9349,7 @@ func (x *Storm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Storm.ProtoReflect.Descriptor instead.
 func (*Storm) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{86}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *Storm) GetEnvironment() string {
@@ -9303,7 +9403,7 @@ type Model struct {
 
 func (x *Model) Reset() {
 	*x = Model{}
-	mi := &file_forestall_v1_types_proto_msgTypes[87]
+	mi := &file_forestall_v1_types_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9315,7 +9415,7 @@ func (x *Model) String() string {
 func (*Model) ProtoMessage() {}
 
 func (x *Model) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[87]
+	mi := &file_forestall_v1_types_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9328,7 +9428,7 @@ func (x *Model) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Model.ProtoReflect.Descriptor instead.
 func (*Model) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{87}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *Model) GetVersion() string {
@@ -9443,7 +9543,7 @@ type Promotion struct {
 
 func (x *Promotion) Reset() {
 	*x = Promotion{}
-	mi := &file_forestall_v1_types_proto_msgTypes[88]
+	mi := &file_forestall_v1_types_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9455,7 +9555,7 @@ func (x *Promotion) String() string {
 func (*Promotion) ProtoMessage() {}
 
 func (x *Promotion) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[88]
+	mi := &file_forestall_v1_types_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9468,7 +9568,7 @@ func (x *Promotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Promotion.ProtoReflect.Descriptor instead.
 func (*Promotion) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{88}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Promotion) GetKnown() int32 {
@@ -9511,7 +9611,7 @@ type Tally struct {
 
 func (x *Tally) Reset() {
 	*x = Tally{}
-	mi := &file_forestall_v1_types_proto_msgTypes[89]
+	mi := &file_forestall_v1_types_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9523,7 +9623,7 @@ func (x *Tally) String() string {
 func (*Tally) ProtoMessage() {}
 
 func (x *Tally) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[89]
+	mi := &file_forestall_v1_types_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9536,7 +9636,7 @@ func (x *Tally) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tally.ProtoReflect.Descriptor instead.
 func (*Tally) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{89}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *Tally) GetAlarms() int32 {
@@ -9622,7 +9722,7 @@ type Alarm struct {
 
 func (x *Alarm) Reset() {
 	*x = Alarm{}
-	mi := &file_forestall_v1_types_proto_msgTypes[90]
+	mi := &file_forestall_v1_types_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9634,7 +9734,7 @@ func (x *Alarm) String() string {
 func (*Alarm) ProtoMessage() {}
 
 func (x *Alarm) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[90]
+	mi := &file_forestall_v1_types_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9647,7 +9747,7 @@ func (x *Alarm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alarm.ProtoReflect.Descriptor instead.
 func (*Alarm) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{90}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *Alarm) GetId() string {
@@ -9738,7 +9838,7 @@ type Alert struct {
 
 func (x *Alert) Reset() {
 	*x = Alert{}
-	mi := &file_forestall_v1_types_proto_msgTypes[91]
+	mi := &file_forestall_v1_types_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9750,7 +9850,7 @@ func (x *Alert) String() string {
 func (*Alert) ProtoMessage() {}
 
 func (x *Alert) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[91]
+	mi := &file_forestall_v1_types_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9763,7 +9863,7 @@ func (x *Alert) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alert.ProtoReflect.Descriptor instead.
 func (*Alert) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{91}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *Alert) GetName() string {
@@ -9842,7 +9942,7 @@ type Route struct {
 
 func (x *Route) Reset() {
 	*x = Route{}
-	mi := &file_forestall_v1_types_proto_msgTypes[92]
+	mi := &file_forestall_v1_types_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9854,7 +9954,7 @@ func (x *Route) String() string {
 func (*Route) ProtoMessage() {}
 
 func (x *Route) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[92]
+	mi := &file_forestall_v1_types_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9867,7 +9967,7 @@ func (x *Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Route.ProtoReflect.Descriptor instead.
 func (*Route) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{92}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *Route) GetGroup() string {
@@ -9919,7 +10019,7 @@ type Endpoint struct {
 
 func (x *Endpoint) Reset() {
 	*x = Endpoint{}
-	mi := &file_forestall_v1_types_proto_msgTypes[93]
+	mi := &file_forestall_v1_types_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9931,7 +10031,7 @@ func (x *Endpoint) String() string {
 func (*Endpoint) ProtoMessage() {}
 
 func (x *Endpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[93]
+	mi := &file_forestall_v1_types_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9944,7 +10044,7 @@ func (x *Endpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Endpoint.ProtoReflect.Descriptor instead.
 func (*Endpoint) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{93}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *Endpoint) GetResource() string {
@@ -10008,7 +10108,7 @@ type RouterStatus struct {
 
 func (x *RouterStatus) Reset() {
 	*x = RouterStatus{}
-	mi := &file_forestall_v1_types_proto_msgTypes[94]
+	mi := &file_forestall_v1_types_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10020,7 +10120,7 @@ func (x *RouterStatus) String() string {
 func (*RouterStatus) ProtoMessage() {}
 
 func (x *RouterStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[94]
+	mi := &file_forestall_v1_types_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10033,7 +10133,7 @@ func (x *RouterStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterStatus.ProtoReflect.Descriptor instead.
 func (*RouterStatus) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{94}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *RouterStatus) GetGroup() string {
@@ -10126,7 +10226,7 @@ type ReadStatus struct {
 
 func (x *ReadStatus) Reset() {
 	*x = ReadStatus{}
-	mi := &file_forestall_v1_types_proto_msgTypes[95]
+	mi := &file_forestall_v1_types_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10138,7 +10238,7 @@ func (x *ReadStatus) String() string {
 func (*ReadStatus) ProtoMessage() {}
 
 func (x *ReadStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[95]
+	mi := &file_forestall_v1_types_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10151,7 +10251,7 @@ func (x *ReadStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadStatus.ProtoReflect.Descriptor instead.
 func (*ReadStatus) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{95}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *ReadStatus) GetResource() string {
@@ -10194,7 +10294,7 @@ type RouteFault struct {
 
 func (x *RouteFault) Reset() {
 	*x = RouteFault{}
-	mi := &file_forestall_v1_types_proto_msgTypes[96]
+	mi := &file_forestall_v1_types_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10206,7 +10306,7 @@ func (x *RouteFault) String() string {
 func (*RouteFault) ProtoMessage() {}
 
 func (x *RouteFault) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[96]
+	mi := &file_forestall_v1_types_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10219,7 +10319,7 @@ func (x *RouteFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteFault.ProtoReflect.Descriptor instead.
 func (*RouteFault) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{96}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *RouteFault) GetGroup() string {
@@ -10275,7 +10375,7 @@ type EndpointStatus struct {
 
 func (x *EndpointStatus) Reset() {
 	*x = EndpointStatus{}
-	mi := &file_forestall_v1_types_proto_msgTypes[97]
+	mi := &file_forestall_v1_types_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10287,7 +10387,7 @@ func (x *EndpointStatus) String() string {
 func (*EndpointStatus) ProtoMessage() {}
 
 func (x *EndpointStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[97]
+	mi := &file_forestall_v1_types_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10300,7 +10400,7 @@ func (x *EndpointStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointStatus.ProtoReflect.Descriptor instead.
 func (*EndpointStatus) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{97}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *EndpointStatus) GetResource() string {
@@ -10485,7 +10585,7 @@ type Copies struct {
 
 func (x *Copies) Reset() {
 	*x = Copies{}
-	mi := &file_forestall_v1_types_proto_msgTypes[98]
+	mi := &file_forestall_v1_types_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10497,7 +10597,7 @@ func (x *Copies) String() string {
 func (*Copies) ProtoMessage() {}
 
 func (x *Copies) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[98]
+	mi := &file_forestall_v1_types_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10510,7 +10610,7 @@ func (x *Copies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Copies.ProtoReflect.Descriptor instead.
 func (*Copies) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{98}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *Copies) GetTotal() uint64 {
@@ -10561,7 +10661,7 @@ type NeedlessMoves struct {
 
 func (x *NeedlessMoves) Reset() {
 	*x = NeedlessMoves{}
-	mi := &file_forestall_v1_types_proto_msgTypes[99]
+	mi := &file_forestall_v1_types_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10573,7 +10673,7 @@ func (x *NeedlessMoves) String() string {
 func (*NeedlessMoves) ProtoMessage() {}
 
 func (x *NeedlessMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[99]
+	mi := &file_forestall_v1_types_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10586,7 +10686,7 @@ func (x *NeedlessMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NeedlessMoves.ProtoReflect.Descriptor instead.
 func (*NeedlessMoves) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{99}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *NeedlessMoves) GetWatched() *durationpb.Duration {
@@ -10620,7 +10720,7 @@ type ThresholdMoves struct {
 
 func (x *ThresholdMoves) Reset() {
 	*x = ThresholdMoves{}
-	mi := &file_forestall_v1_types_proto_msgTypes[100]
+	mi := &file_forestall_v1_types_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10632,7 +10732,7 @@ func (x *ThresholdMoves) String() string {
 func (*ThresholdMoves) ProtoMessage() {}
 
 func (x *ThresholdMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[100]
+	mi := &file_forestall_v1_types_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10645,7 +10745,7 @@ func (x *ThresholdMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThresholdMoves.ProtoReflect.Descriptor instead.
 func (*ThresholdMoves) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{100}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *ThresholdMoves) GetPercent() int32 {
@@ -10674,7 +10774,7 @@ type NearWork struct {
 
 func (x *NearWork) Reset() {
 	*x = NearWork{}
-	mi := &file_forestall_v1_types_proto_msgTypes[101]
+	mi := &file_forestall_v1_types_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10686,7 +10786,7 @@ func (x *NearWork) String() string {
 func (*NearWork) ProtoMessage() {}
 
 func (x *NearWork) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[101]
+	mi := &file_forestall_v1_types_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10699,7 +10799,7 @@ func (x *NearWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NearWork.ProtoReflect.Descriptor instead.
 func (*NearWork) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{101}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *NearWork) GetEnvironment() string {
@@ -10729,7 +10829,7 @@ type LostWeight struct {
 
 func (x *LostWeight) Reset() {
 	*x = LostWeight{}
-	mi := &file_forestall_v1_types_proto_msgTypes[102]
+	mi := &file_forestall_v1_types_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10741,7 +10841,7 @@ func (x *LostWeight) String() string {
 func (*LostWeight) ProtoMessage() {}
 
 func (x *LostWeight) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[102]
+	mi := &file_forestall_v1_types_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10754,7 +10854,7 @@ func (x *LostWeight) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostWeight.ProtoReflect.Descriptor instead.
 func (*LostWeight) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{102}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *LostWeight) GetNode() string {
@@ -10805,7 +10905,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_forestall_v1_types_proto_msgTypes[103]
+	mi := &file_forestall_v1_types_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10817,7 +10917,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[103]
+	mi := &file_forestall_v1_types_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10830,7 +10930,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{103}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *Event) GetIndex() uint64 {
@@ -10938,7 +11038,7 @@ type Server struct {
 
 func (x *Server) Reset() {
 	*x = Server{}
-	mi := &file_forestall_v1_types_proto_msgTypes[104]
+	mi := &file_forestall_v1_types_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10950,7 +11050,7 @@ func (x *Server) String() string {
 func (*Server) ProtoMessage() {}
 
 func (x *Server) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[104]
+	mi := &file_forestall_v1_types_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10963,7 +11063,7 @@ func (x *Server) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Server.ProtoReflect.Descriptor instead.
 func (*Server) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{104}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *Server) GetId() string {
@@ -11062,7 +11162,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_forestall_v1_types_proto_msgTypes[105]
+	mi := &file_forestall_v1_types_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11074,7 +11174,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[105]
+	mi := &file_forestall_v1_types_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11087,7 +11187,7 @@ func (x *JoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinToken.ProtoReflect.Descriptor instead.
 func (*JoinToken) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{105}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *JoinToken) GetId() string {
@@ -11180,7 +11280,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_forestall_v1_types_proto_msgTypes[106]
+	mi := &file_forestall_v1_types_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11192,7 +11292,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[106]
+	mi := &file_forestall_v1_types_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11205,7 +11305,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{106}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *Grant) GetName() string {
@@ -11255,7 +11355,7 @@ type Protection struct {
 
 func (x *Protection) Reset() {
 	*x = Protection{}
-	mi := &file_forestall_v1_types_proto_msgTypes[107]
+	mi := &file_forestall_v1_types_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11267,7 +11367,7 @@ func (x *Protection) String() string {
 func (*Protection) ProtoMessage() {}
 
 func (x *Protection) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[107]
+	mi := &file_forestall_v1_types_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11280,7 +11380,7 @@ func (x *Protection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Protection.ProtoReflect.Descriptor instead.
 func (*Protection) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{107}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *Protection) GetState() string {
@@ -11360,7 +11460,7 @@ type ProtectionLevel struct {
 
 func (x *ProtectionLevel) Reset() {
 	*x = ProtectionLevel{}
-	mi := &file_forestall_v1_types_proto_msgTypes[108]
+	mi := &file_forestall_v1_types_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11372,7 +11472,7 @@ func (x *ProtectionLevel) String() string {
 func (*ProtectionLevel) ProtoMessage() {}
 
 func (x *ProtectionLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[108]
+	mi := &file_forestall_v1_types_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11385,7 +11485,7 @@ func (x *ProtectionLevel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProtectionLevel.ProtoReflect.Descriptor instead.
 func (*ProtectionLevel) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{108}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *ProtectionLevel) GetState() string {
@@ -11441,7 +11541,7 @@ type Replication struct {
 
 func (x *Replication) Reset() {
 	*x = Replication{}
-	mi := &file_forestall_v1_types_proto_msgTypes[109]
+	mi := &file_forestall_v1_types_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11453,7 +11553,7 @@ func (x *Replication) String() string {
 func (*Replication) ProtoMessage() {}
 
 func (x *Replication) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[109]
+	mi := &file_forestall_v1_types_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11466,7 +11566,7 @@ func (x *Replication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replication.ProtoReflect.Descriptor instead.
 func (*Replication) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{109}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *Replication) GetRole() string {
@@ -11550,7 +11650,7 @@ type BackupState struct {
 
 func (x *BackupState) Reset() {
 	*x = BackupState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[110]
+	mi := &file_forestall_v1_types_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11562,7 +11662,7 @@ func (x *BackupState) String() string {
 func (*BackupState) ProtoMessage() {}
 
 func (x *BackupState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[110]
+	mi := &file_forestall_v1_types_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11575,7 +11675,7 @@ func (x *BackupState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupState.ProtoReflect.Descriptor instead.
 func (*BackupState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{110}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *BackupState) GetLastBackup() *timestamppb.Timestamp {
@@ -11653,7 +11753,7 @@ type ConfigState struct {
 
 func (x *ConfigState) Reset() {
 	*x = ConfigState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[111]
+	mi := &file_forestall_v1_types_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11665,7 +11765,7 @@ func (x *ConfigState) String() string {
 func (*ConfigState) ProtoMessage() {}
 
 func (x *ConfigState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[111]
+	mi := &file_forestall_v1_types_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11678,7 +11778,7 @@ func (x *ConfigState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigState.ProtoReflect.Descriptor instead.
 func (*ConfigState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{111}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *ConfigState) GetSpec() string {
@@ -11714,7 +11814,7 @@ type PendingChange struct {
 
 func (x *PendingChange) Reset() {
 	*x = PendingChange{}
-	mi := &file_forestall_v1_types_proto_msgTypes[112]
+	mi := &file_forestall_v1_types_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11726,7 +11826,7 @@ func (x *PendingChange) String() string {
 func (*PendingChange) ProtoMessage() {}
 
 func (x *PendingChange) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[112]
+	mi := &file_forestall_v1_types_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11739,7 +11839,7 @@ func (x *PendingChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PendingChange.ProtoReflect.Descriptor instead.
 func (*PendingChange) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{112}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *PendingChange) GetField() string {
@@ -11779,7 +11879,7 @@ type SpecChange struct {
 
 func (x *SpecChange) Reset() {
 	*x = SpecChange{}
-	mi := &file_forestall_v1_types_proto_msgTypes[113]
+	mi := &file_forestall_v1_types_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11791,7 +11891,7 @@ func (x *SpecChange) String() string {
 func (*SpecChange) ProtoMessage() {}
 
 func (x *SpecChange) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[113]
+	mi := &file_forestall_v1_types_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11804,7 +11904,7 @@ func (x *SpecChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpecChange.ProtoReflect.Descriptor instead.
 func (*SpecChange) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{113}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *SpecChange) GetField() string {
@@ -11845,7 +11945,7 @@ type AccessScope struct {
 
 func (x *AccessScope) Reset() {
 	*x = AccessScope{}
-	mi := &file_forestall_v1_types_proto_msgTypes[114]
+	mi := &file_forestall_v1_types_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11857,7 +11957,7 @@ func (x *AccessScope) String() string {
 func (*AccessScope) ProtoMessage() {}
 
 func (x *AccessScope) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[114]
+	mi := &file_forestall_v1_types_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11870,7 +11970,7 @@ func (x *AccessScope) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessScope.ProtoReflect.Descriptor instead.
 func (*AccessScope) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{114}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *AccessScope) GetRoles() []*RoleBinding {
@@ -11892,7 +11992,7 @@ type RoleBinding struct {
 
 func (x *RoleBinding) Reset() {
 	*x = RoleBinding{}
-	mi := &file_forestall_v1_types_proto_msgTypes[115]
+	mi := &file_forestall_v1_types_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11904,7 +12004,7 @@ func (x *RoleBinding) String() string {
 func (*RoleBinding) ProtoMessage() {}
 
 func (x *RoleBinding) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[115]
+	mi := &file_forestall_v1_types_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11917,7 +12017,7 @@ func (x *RoleBinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoleBinding.ProtoReflect.Descriptor instead.
 func (*RoleBinding) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{115}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *RoleBinding) GetRole() string {
@@ -11972,7 +12072,7 @@ type LibvirtSpec struct {
 
 func (x *LibvirtSpec) Reset() {
 	*x = LibvirtSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[116]
+	mi := &file_forestall_v1_types_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11984,7 +12084,7 @@ func (x *LibvirtSpec) String() string {
 func (*LibvirtSpec) ProtoMessage() {}
 
 func (x *LibvirtSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[116]
+	mi := &file_forestall_v1_types_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11997,7 +12097,7 @@ func (x *LibvirtSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LibvirtSpec.ProtoReflect.Descriptor instead.
 func (*LibvirtSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{116}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *LibvirtSpec) GetUri() string {
@@ -12166,7 +12266,7 @@ type LibvirtAdopt struct {
 
 func (x *LibvirtAdopt) Reset() {
 	*x = LibvirtAdopt{}
-	mi := &file_forestall_v1_types_proto_msgTypes[117]
+	mi := &file_forestall_v1_types_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12178,7 +12278,7 @@ func (x *LibvirtAdopt) String() string {
 func (*LibvirtAdopt) ProtoMessage() {}
 
 func (x *LibvirtAdopt) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[117]
+	mi := &file_forestall_v1_types_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12191,7 +12291,7 @@ func (x *LibvirtAdopt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LibvirtAdopt.ProtoReflect.Descriptor instead.
 func (*LibvirtAdopt) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{117}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *LibvirtAdopt) GetNode() string {
@@ -12226,7 +12326,7 @@ type VMSize struct {
 
 func (x *VMSize) Reset() {
 	*x = VMSize{}
-	mi := &file_forestall_v1_types_proto_msgTypes[118]
+	mi := &file_forestall_v1_types_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12238,7 +12338,7 @@ func (x *VMSize) String() string {
 func (*VMSize) ProtoMessage() {}
 
 func (x *VMSize) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[118]
+	mi := &file_forestall_v1_types_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12251,7 +12351,7 @@ func (x *VMSize) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VMSize.ProtoReflect.Descriptor instead.
 func (*VMSize) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{118}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *VMSize) GetCpus() int32 {
@@ -12287,7 +12387,7 @@ type MigrationSpec struct {
 
 func (x *MigrationSpec) Reset() {
 	*x = MigrationSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[119]
+	mi := &file_forestall_v1_types_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12299,7 +12399,7 @@ func (x *MigrationSpec) String() string {
 func (*MigrationSpec) ProtoMessage() {}
 
 func (x *MigrationSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[119]
+	mi := &file_forestall_v1_types_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12312,7 +12412,7 @@ func (x *MigrationSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MigrationSpec.ProtoReflect.Descriptor instead.
 func (*MigrationSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{119}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *MigrationSpec) GetUri() string {
@@ -12398,7 +12498,7 @@ type VMInfo struct {
 
 func (x *VMInfo) Reset() {
 	*x = VMInfo{}
-	mi := &file_forestall_v1_types_proto_msgTypes[120]
+	mi := &file_forestall_v1_types_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12410,7 +12510,7 @@ func (x *VMInfo) String() string {
 func (*VMInfo) ProtoMessage() {}
 
 func (x *VMInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[120]
+	mi := &file_forestall_v1_types_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12423,7 +12523,7 @@ func (x *VMInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VMInfo.ProtoReflect.Descriptor instead.
 func (*VMInfo) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{120}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *VMInfo) GetDomain() string {
@@ -12470,7 +12570,7 @@ type VMTask struct {
 
 func (x *VMTask) Reset() {
 	*x = VMTask{}
-	mi := &file_forestall_v1_types_proto_msgTypes[121]
+	mi := &file_forestall_v1_types_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12482,7 +12582,7 @@ func (x *VMTask) String() string {
 func (*VMTask) ProtoMessage() {}
 
 func (x *VMTask) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[121]
+	mi := &file_forestall_v1_types_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12495,7 +12595,7 @@ func (x *VMTask) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VMTask.ProtoReflect.Descriptor instead.
 func (*VMTask) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{121}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *VMTask) GetDefinition() string {
@@ -12560,7 +12660,7 @@ type RemedySpec struct {
 
 func (x *RemedySpec) Reset() {
 	*x = RemedySpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[122]
+	mi := &file_forestall_v1_types_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12572,7 +12672,7 @@ func (x *RemedySpec) String() string {
 func (*RemedySpec) ProtoMessage() {}
 
 func (x *RemedySpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[122]
+	mi := &file_forestall_v1_types_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12585,7 +12685,7 @@ func (x *RemedySpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemedySpec.ProtoReflect.Descriptor instead.
 func (*RemedySpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{122}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *RemedySpec) GetSignal() string {
@@ -12633,7 +12733,7 @@ type RemedyAttempt struct {
 
 func (x *RemedyAttempt) Reset() {
 	*x = RemedyAttempt{}
-	mi := &file_forestall_v1_types_proto_msgTypes[123]
+	mi := &file_forestall_v1_types_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12645,7 +12745,7 @@ func (x *RemedyAttempt) String() string {
 func (*RemedyAttempt) ProtoMessage() {}
 
 func (x *RemedyAttempt) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[123]
+	mi := &file_forestall_v1_types_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12658,7 +12758,7 @@ func (x *RemedyAttempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemedyAttempt.ProtoReflect.Descriptor instead.
 func (*RemedyAttempt) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{123}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *RemedyAttempt) GetSignal() string {
@@ -12729,7 +12829,7 @@ type PgBackRestSpec struct {
 
 func (x *PgBackRestSpec) Reset() {
 	*x = PgBackRestSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[124]
+	mi := &file_forestall_v1_types_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12741,7 +12841,7 @@ func (x *PgBackRestSpec) String() string {
 func (*PgBackRestSpec) ProtoMessage() {}
 
 func (x *PgBackRestSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[124]
+	mi := &file_forestall_v1_types_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12754,7 +12854,7 @@ func (x *PgBackRestSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PgBackRestSpec.ProtoReflect.Descriptor instead.
 func (*PgBackRestSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{124}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *PgBackRestSpec) GetStanza() string {
@@ -12789,7 +12889,7 @@ type RestoreSpec struct {
 
 func (x *RestoreSpec) Reset() {
 	*x = RestoreSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[125]
+	mi := &file_forestall_v1_types_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12801,7 +12901,7 @@ func (x *RestoreSpec) String() string {
 func (*RestoreSpec) ProtoMessage() {}
 
 func (x *RestoreSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[125]
+	mi := &file_forestall_v1_types_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12814,7 +12914,7 @@ func (x *RestoreSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreSpec.ProtoReflect.Descriptor instead.
 func (*RestoreSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{125}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *RestoreSpec) GetFrom() *PgBackRestSpec {
@@ -12845,7 +12945,7 @@ type RestoreTarget struct {
 
 func (x *RestoreTarget) Reset() {
 	*x = RestoreTarget{}
-	mi := &file_forestall_v1_types_proto_msgTypes[126]
+	mi := &file_forestall_v1_types_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12857,7 +12957,7 @@ func (x *RestoreTarget) String() string {
 func (*RestoreTarget) ProtoMessage() {}
 
 func (x *RestoreTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[126]
+	mi := &file_forestall_v1_types_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12870,7 +12970,7 @@ func (x *RestoreTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreTarget.ProtoReflect.Descriptor instead.
 func (*RestoreTarget) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{126}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *RestoreTarget) GetTime() string {
@@ -12921,7 +13021,7 @@ type StandbyPositions struct {
 
 func (x *StandbyPositions) Reset() {
 	*x = StandbyPositions{}
-	mi := &file_forestall_v1_types_proto_msgTypes[127]
+	mi := &file_forestall_v1_types_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12933,7 +13033,7 @@ func (x *StandbyPositions) String() string {
 func (*StandbyPositions) ProtoMessage() {}
 
 func (x *StandbyPositions) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[127]
+	mi := &file_forestall_v1_types_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12946,7 +13046,7 @@ func (x *StandbyPositions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyPositions.ProtoReflect.Descriptor instead.
 func (*StandbyPositions) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{127}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *StandbyPositions) GetRequired() *Position {
@@ -13155,7 +13255,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x02by\x18\x04 \x01(\tR\x02by\x12\x16\n" +
 	"\x06reason\x18\x05 \x01(\tR\x06reason\x12\x12\n" +
 	"\x04back\x18\x06 \x01(\bR\x04back\x12\x1a\n" +
-	"\bfailover\x18\a \x01(\bR\bfailover\"\xc4\x04\n" +
+	"\bfailover\x18\a \x01(\bR\bfailover\"\x97\x05\n" +
 	"\vProcessSpec\x12\x18\n" +
 	"\acommand\x18\x01 \x03(\tR\acommand\x124\n" +
 	"\x03env\x18\x02 \x03(\v2\".forestall.v1.ProcessSpec.EnvEntryR\x03env\x12\x12\n" +
@@ -13174,10 +13274,23 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\aos_user\x18P \x01(\tR\x06osUser\x12 \n" +
 	"\flog_max_size\x18Q \x01(\x03R\n" +
 	"logMaxSize\x12\x1a\n" +
-	"\benv_file\x18\xdc\x01 \x01(\tR\aenvFile\x1a6\n" +
+	"\benv_file\x18\xdc\x01 \x01(\tR\aenvFile\x12\x15\n" +
+	"\x05image\x18\xdc\x06 \x01(\tR\x05image\x12:\n" +
+	"\tcontainer\x18\xdd\x06 \x01(\v2\x1b.forestall.v1.ContainerSpecR\tcontainer\x1a6\n" +
 	"\bEnvEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb7\t\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb4\x01\n" +
+	"\rContainerSpec\x12\x12\n" +
+	"\x04port\x18\x01 \x01(\x05R\x04port\x12\x1e\n" +
+	"\n" +
+	"entrypoint\x18\x02 \x01(\tR\n" +
+	"entrypoint\x12\x12\n" +
+	"\x04args\x18\x03 \x03(\tR\x04args\x12\x18\n" +
+	"\avolumes\x18\x04 \x03(\tR\avolumes\x12!\n" +
+	"\fhost_network\x18\x05 \x01(\bR\vhostNetwork\x12\x1e\n" +
+	"\n" +
+	"privileged\x18\x06 \x01(\bR\n" +
+	"privileged\"\xb7\t\n" +
 	"\fPostgresSpec\x12\x17\n" +
 	"\abin_dir\x18\x01 \x01(\tR\x06binDir\x12\x17\n" +
 	"\aos_user\x18\x02 \x01(\tR\x06osUser\x12\x12\n" +
@@ -14343,7 +14456,7 @@ func file_forestall_v1_types_proto_rawDescGZIP() []byte {
 	return file_forestall_v1_types_proto_rawDescData
 }
 
-var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 141)
+var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 142)
 var file_forestall_v1_types_proto_goTypes = []any{
 	(*Environment)(nil),           // 0: forestall.v1.Environment
 	(*HostProvider)(nil),          // 1: forestall.v1.HostProvider
@@ -14358,414 +14471,416 @@ var file_forestall_v1_types_proto_goTypes = []any{
 	(*MonitoringAlert)(nil),       // 10: forestall.v1.MonitoringAlert
 	(*UnitMove)(nil),              // 11: forestall.v1.UnitMove
 	(*ProcessSpec)(nil),           // 12: forestall.v1.ProcessSpec
-	(*PostgresSpec)(nil),          // 13: forestall.v1.PostgresSpec
-	(*AdoptSpec)(nil),             // 14: forestall.v1.AdoptSpec
-	(*MySQLSpec)(nil),             // 15: forestall.v1.MySQLSpec
-	(*RedisSpec)(nil),             // 16: forestall.v1.RedisSpec
-	(*RedisTLS)(nil),              // 17: forestall.v1.RedisTLS
-	(*RedisAdoptSpec)(nil),        // 18: forestall.v1.RedisAdoptSpec
-	(*ExternalSpec)(nil),          // 19: forestall.v1.ExternalSpec
-	(*ExternalEndpoint)(nil),      // 20: forestall.v1.ExternalEndpoint
-	(*SNMPSpec)(nil),              // 21: forestall.v1.SNMPSpec
-	(*SystemdSpec)(nil),           // 22: forestall.v1.SystemdSpec
-	(*SystemdUnit)(nil),           // 23: forestall.v1.SystemdUnit
-	(*RedisUser)(nil),             // 24: forestall.v1.RedisUser
-	(*Limits)(nil),                // 25: forestall.v1.Limits
-	(*HTTPCheck)(nil),             // 26: forestall.v1.HTTPCheck
-	(*MetricsSpec)(nil),           // 27: forestall.v1.MetricsSpec
-	(*MetricLimit)(nil),           // 28: forestall.v1.MetricLimit
-	(*ProbeSpec)(nil),             // 29: forestall.v1.ProbeSpec
-	(*ListenSpec)(nil),            // 30: forestall.v1.ListenSpec
-	(*ReadOnlySpec)(nil),          // 31: forestall.v1.ReadOnlySpec
-	(*RoleChecksSpec)(nil),        // 32: forestall.v1.RoleChecksSpec
-	(*StandbyRule)(nil),           // 33: forestall.v1.StandbyRule
-	(*HostSelector)(nil),          // 34: forestall.v1.HostSelector
-	(*StandbyOptions)(nil),        // 35: forestall.v1.StandbyOptions
-	(*StandbyWhen)(nil),           // 36: forestall.v1.StandbyWhen
-	(*StandbyMinimum)(nil),        // 37: forestall.v1.StandbyMinimum
-	(*Policy)(nil),                // 38: forestall.v1.Policy
-	(*Suspicion)(nil),             // 39: forestall.v1.Suspicion
-	(*OnFailure)(nil),             // 40: forestall.v1.OnFailure
-	(*Canary)(nil),                // 41: forestall.v1.Canary
-	(*Ramp)(nil),                  // 42: forestall.v1.Ramp
-	(*FailbackPolicy)(nil),        // 43: forestall.v1.FailbackPolicy
-	(*Benefit)(nil),               // 44: forestall.v1.Benefit
-	(*Window)(nil),                // 45: forestall.v1.Window
-	(*Group)(nil),                 // 46: forestall.v1.Group
-	(*GroupLoad)(nil),             // 47: forestall.v1.GroupLoad
-	(*Timing)(nil),                // 48: forestall.v1.Timing
-	(*ReadEndpoint)(nil),          // 49: forestall.v1.ReadEndpoint
-	(*Recovery)(nil),              // 50: forestall.v1.Recovery
-	(*Found)(nil),                 // 51: forestall.v1.Found
-	(*SyncState)(nil),             // 52: forestall.v1.SyncState
-	(*ControlLoss)(nil),           // 53: forestall.v1.ControlLoss
-	(*Resource)(nil),              // 54: forestall.v1.Resource
-	(*RepairFailure)(nil),         // 55: forestall.v1.RepairFailure
-	(*Evidence)(nil),              // 56: forestall.v1.Evidence
-	(*Forecast)(nil),              // 57: forestall.v1.Forecast
-	(*FailureScore)(nil),          // 58: forestall.v1.FailureScore
-	(*NodeRisk)(nil),              // 59: forestall.v1.NodeRisk
-	(*WatchedSeries)(nil),         // 60: forestall.v1.WatchedSeries
-	(*HostReport)(nil),            // 61: forestall.v1.HostReport
-	(*KeptFiles)(nil),             // 62: forestall.v1.KeptFiles
-	(*KeptReport)(nil),            // 63: forestall.v1.KeptReport
-	(*WatchdogCheck)(nil),         // 64: forestall.v1.WatchdogCheck
-	(*ShadowScore)(nil),           // 65: forestall.v1.ShadowScore
-	(*Contribution)(nil),          // 66: forestall.v1.Contribution
-	(*Observed)(nil),              // 67: forestall.v1.Observed
-	(*ChecksumState)(nil),         // 68: forestall.v1.ChecksumState
-	(*BrokenGlass)(nil),           // 69: forestall.v1.BrokenGlass
-	(*DataState)(nil),             // 70: forestall.v1.DataState
-	(*Synchrony)(nil),             // 71: forestall.v1.Synchrony
-	(*Position)(nil),              // 72: forestall.v1.Position
-	(*Operation)(nil),             // 73: forestall.v1.Operation
-	(*CanaryCheck)(nil),           // 74: forestall.v1.CanaryCheck
-	(*RolloutProgress)(nil),       // 75: forestall.v1.RolloutProgress
-	(*Version)(nil),               // 76: forestall.v1.Version
-	(*Revisions)(nil),             // 77: forestall.v1.Revisions
-	(*Revision)(nil),              // 78: forestall.v1.Revision
-	(*ManualFailover)(nil),        // 79: forestall.v1.ManualFailover
-	(*RolloutSpec)(nil),           // 80: forestall.v1.RolloutSpec
-	(*StepRecord)(nil),            // 81: forestall.v1.StepRecord
-	(*Outcome)(nil),               // 82: forestall.v1.Outcome
-	(*Decision)(nil),              // 83: forestall.v1.Decision
-	(*Guard)(nil),                 // 84: forestall.v1.Guard
-	(*Hold)(nil),                  // 85: forestall.v1.Hold
-	(*Storm)(nil),                 // 86: forestall.v1.Storm
-	(*Model)(nil),                 // 87: forestall.v1.Model
-	(*Promotion)(nil),             // 88: forestall.v1.Promotion
-	(*Tally)(nil),                 // 89: forestall.v1.Tally
-	(*Alarm)(nil),                 // 90: forestall.v1.Alarm
-	(*Alert)(nil),                 // 91: forestall.v1.Alert
-	(*Route)(nil),                 // 92: forestall.v1.Route
-	(*Endpoint)(nil),              // 93: forestall.v1.Endpoint
-	(*RouterStatus)(nil),          // 94: forestall.v1.RouterStatus
-	(*ReadStatus)(nil),            // 95: forestall.v1.ReadStatus
-	(*RouteFault)(nil),            // 96: forestall.v1.RouteFault
-	(*EndpointStatus)(nil),        // 97: forestall.v1.EndpointStatus
-	(*Copies)(nil),                // 98: forestall.v1.Copies
-	(*NeedlessMoves)(nil),         // 99: forestall.v1.NeedlessMoves
-	(*ThresholdMoves)(nil),        // 100: forestall.v1.ThresholdMoves
-	(*NearWork)(nil),              // 101: forestall.v1.NearWork
-	(*LostWeight)(nil),            // 102: forestall.v1.LostWeight
-	(*Event)(nil),                 // 103: forestall.v1.Event
-	(*Server)(nil),                // 104: forestall.v1.Server
-	(*JoinToken)(nil),             // 105: forestall.v1.JoinToken
-	(*Grant)(nil),                 // 106: forestall.v1.Grant
-	(*Protection)(nil),            // 107: forestall.v1.Protection
-	(*ProtectionLevel)(nil),       // 108: forestall.v1.ProtectionLevel
-	(*Replication)(nil),           // 109: forestall.v1.Replication
-	(*BackupState)(nil),           // 110: forestall.v1.BackupState
-	(*ConfigState)(nil),           // 111: forestall.v1.ConfigState
-	(*PendingChange)(nil),         // 112: forestall.v1.PendingChange
-	(*SpecChange)(nil),            // 113: forestall.v1.SpecChange
-	(*AccessScope)(nil),           // 114: forestall.v1.AccessScope
-	(*RoleBinding)(nil),           // 115: forestall.v1.RoleBinding
-	(*LibvirtSpec)(nil),           // 116: forestall.v1.LibvirtSpec
-	(*LibvirtAdopt)(nil),          // 117: forestall.v1.LibvirtAdopt
-	(*VMSize)(nil),                // 118: forestall.v1.VMSize
-	(*MigrationSpec)(nil),         // 119: forestall.v1.MigrationSpec
-	(*VMInfo)(nil),                // 120: forestall.v1.VMInfo
-	(*VMTask)(nil),                // 121: forestall.v1.VMTask
-	(*RemedySpec)(nil),            // 122: forestall.v1.RemedySpec
-	(*RemedyAttempt)(nil),         // 123: forestall.v1.RemedyAttempt
-	(*PgBackRestSpec)(nil),        // 124: forestall.v1.PgBackRestSpec
-	(*RestoreSpec)(nil),           // 125: forestall.v1.RestoreSpec
-	(*RestoreTarget)(nil),         // 126: forestall.v1.RestoreTarget
-	(*StandbyPositions)(nil),      // 127: forestall.v1.StandbyPositions
-	nil,                           // 128: forestall.v1.Node.LabelsEntry
-	nil,                           // 129: forestall.v1.MonitoringSignal.AttributesEntry
-	nil,                           // 130: forestall.v1.MonitoringAlert.LabelsEntry
-	nil,                           // 131: forestall.v1.ProcessSpec.EnvEntry
-	nil,                           // 132: forestall.v1.PostgresSpec.SettingsEntry
-	nil,                           // 133: forestall.v1.MySQLSpec.SettingsEntry
-	nil,                           // 134: forestall.v1.RedisSpec.SettingsEntry
-	nil,                           // 135: forestall.v1.ProbeSpec.OptionsEntry
-	nil,                           // 136: forestall.v1.HostSelector.LabelsEntry
-	nil,                           // 137: forestall.v1.Policy.AutonomyForEntry
-	nil,                           // 138: forestall.v1.DataState.FlushedEntry
-	nil,                           // 139: forestall.v1.Operation.WeightsEntry
-	nil,                           // 140: forestall.v1.LibvirtSpec.SizesEntry
-	(*durationpb.Duration)(nil),   // 141: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 142: google.protobuf.Timestamp
-	(*structpb.Struct)(nil),       // 143: google.protobuf.Struct
+	(*ContainerSpec)(nil),         // 13: forestall.v1.ContainerSpec
+	(*PostgresSpec)(nil),          // 14: forestall.v1.PostgresSpec
+	(*AdoptSpec)(nil),             // 15: forestall.v1.AdoptSpec
+	(*MySQLSpec)(nil),             // 16: forestall.v1.MySQLSpec
+	(*RedisSpec)(nil),             // 17: forestall.v1.RedisSpec
+	(*RedisTLS)(nil),              // 18: forestall.v1.RedisTLS
+	(*RedisAdoptSpec)(nil),        // 19: forestall.v1.RedisAdoptSpec
+	(*ExternalSpec)(nil),          // 20: forestall.v1.ExternalSpec
+	(*ExternalEndpoint)(nil),      // 21: forestall.v1.ExternalEndpoint
+	(*SNMPSpec)(nil),              // 22: forestall.v1.SNMPSpec
+	(*SystemdSpec)(nil),           // 23: forestall.v1.SystemdSpec
+	(*SystemdUnit)(nil),           // 24: forestall.v1.SystemdUnit
+	(*RedisUser)(nil),             // 25: forestall.v1.RedisUser
+	(*Limits)(nil),                // 26: forestall.v1.Limits
+	(*HTTPCheck)(nil),             // 27: forestall.v1.HTTPCheck
+	(*MetricsSpec)(nil),           // 28: forestall.v1.MetricsSpec
+	(*MetricLimit)(nil),           // 29: forestall.v1.MetricLimit
+	(*ProbeSpec)(nil),             // 30: forestall.v1.ProbeSpec
+	(*ListenSpec)(nil),            // 31: forestall.v1.ListenSpec
+	(*ReadOnlySpec)(nil),          // 32: forestall.v1.ReadOnlySpec
+	(*RoleChecksSpec)(nil),        // 33: forestall.v1.RoleChecksSpec
+	(*StandbyRule)(nil),           // 34: forestall.v1.StandbyRule
+	(*HostSelector)(nil),          // 35: forestall.v1.HostSelector
+	(*StandbyOptions)(nil),        // 36: forestall.v1.StandbyOptions
+	(*StandbyWhen)(nil),           // 37: forestall.v1.StandbyWhen
+	(*StandbyMinimum)(nil),        // 38: forestall.v1.StandbyMinimum
+	(*Policy)(nil),                // 39: forestall.v1.Policy
+	(*Suspicion)(nil),             // 40: forestall.v1.Suspicion
+	(*OnFailure)(nil),             // 41: forestall.v1.OnFailure
+	(*Canary)(nil),                // 42: forestall.v1.Canary
+	(*Ramp)(nil),                  // 43: forestall.v1.Ramp
+	(*FailbackPolicy)(nil),        // 44: forestall.v1.FailbackPolicy
+	(*Benefit)(nil),               // 45: forestall.v1.Benefit
+	(*Window)(nil),                // 46: forestall.v1.Window
+	(*Group)(nil),                 // 47: forestall.v1.Group
+	(*GroupLoad)(nil),             // 48: forestall.v1.GroupLoad
+	(*Timing)(nil),                // 49: forestall.v1.Timing
+	(*ReadEndpoint)(nil),          // 50: forestall.v1.ReadEndpoint
+	(*Recovery)(nil),              // 51: forestall.v1.Recovery
+	(*Found)(nil),                 // 52: forestall.v1.Found
+	(*SyncState)(nil),             // 53: forestall.v1.SyncState
+	(*ControlLoss)(nil),           // 54: forestall.v1.ControlLoss
+	(*Resource)(nil),              // 55: forestall.v1.Resource
+	(*RepairFailure)(nil),         // 56: forestall.v1.RepairFailure
+	(*Evidence)(nil),              // 57: forestall.v1.Evidence
+	(*Forecast)(nil),              // 58: forestall.v1.Forecast
+	(*FailureScore)(nil),          // 59: forestall.v1.FailureScore
+	(*NodeRisk)(nil),              // 60: forestall.v1.NodeRisk
+	(*WatchedSeries)(nil),         // 61: forestall.v1.WatchedSeries
+	(*HostReport)(nil),            // 62: forestall.v1.HostReport
+	(*KeptFiles)(nil),             // 63: forestall.v1.KeptFiles
+	(*KeptReport)(nil),            // 64: forestall.v1.KeptReport
+	(*WatchdogCheck)(nil),         // 65: forestall.v1.WatchdogCheck
+	(*ShadowScore)(nil),           // 66: forestall.v1.ShadowScore
+	(*Contribution)(nil),          // 67: forestall.v1.Contribution
+	(*Observed)(nil),              // 68: forestall.v1.Observed
+	(*ChecksumState)(nil),         // 69: forestall.v1.ChecksumState
+	(*BrokenGlass)(nil),           // 70: forestall.v1.BrokenGlass
+	(*DataState)(nil),             // 71: forestall.v1.DataState
+	(*Synchrony)(nil),             // 72: forestall.v1.Synchrony
+	(*Position)(nil),              // 73: forestall.v1.Position
+	(*Operation)(nil),             // 74: forestall.v1.Operation
+	(*CanaryCheck)(nil),           // 75: forestall.v1.CanaryCheck
+	(*RolloutProgress)(nil),       // 76: forestall.v1.RolloutProgress
+	(*Version)(nil),               // 77: forestall.v1.Version
+	(*Revisions)(nil),             // 78: forestall.v1.Revisions
+	(*Revision)(nil),              // 79: forestall.v1.Revision
+	(*ManualFailover)(nil),        // 80: forestall.v1.ManualFailover
+	(*RolloutSpec)(nil),           // 81: forestall.v1.RolloutSpec
+	(*StepRecord)(nil),            // 82: forestall.v1.StepRecord
+	(*Outcome)(nil),               // 83: forestall.v1.Outcome
+	(*Decision)(nil),              // 84: forestall.v1.Decision
+	(*Guard)(nil),                 // 85: forestall.v1.Guard
+	(*Hold)(nil),                  // 86: forestall.v1.Hold
+	(*Storm)(nil),                 // 87: forestall.v1.Storm
+	(*Model)(nil),                 // 88: forestall.v1.Model
+	(*Promotion)(nil),             // 89: forestall.v1.Promotion
+	(*Tally)(nil),                 // 90: forestall.v1.Tally
+	(*Alarm)(nil),                 // 91: forestall.v1.Alarm
+	(*Alert)(nil),                 // 92: forestall.v1.Alert
+	(*Route)(nil),                 // 93: forestall.v1.Route
+	(*Endpoint)(nil),              // 94: forestall.v1.Endpoint
+	(*RouterStatus)(nil),          // 95: forestall.v1.RouterStatus
+	(*ReadStatus)(nil),            // 96: forestall.v1.ReadStatus
+	(*RouteFault)(nil),            // 97: forestall.v1.RouteFault
+	(*EndpointStatus)(nil),        // 98: forestall.v1.EndpointStatus
+	(*Copies)(nil),                // 99: forestall.v1.Copies
+	(*NeedlessMoves)(nil),         // 100: forestall.v1.NeedlessMoves
+	(*ThresholdMoves)(nil),        // 101: forestall.v1.ThresholdMoves
+	(*NearWork)(nil),              // 102: forestall.v1.NearWork
+	(*LostWeight)(nil),            // 103: forestall.v1.LostWeight
+	(*Event)(nil),                 // 104: forestall.v1.Event
+	(*Server)(nil),                // 105: forestall.v1.Server
+	(*JoinToken)(nil),             // 106: forestall.v1.JoinToken
+	(*Grant)(nil),                 // 107: forestall.v1.Grant
+	(*Protection)(nil),            // 108: forestall.v1.Protection
+	(*ProtectionLevel)(nil),       // 109: forestall.v1.ProtectionLevel
+	(*Replication)(nil),           // 110: forestall.v1.Replication
+	(*BackupState)(nil),           // 111: forestall.v1.BackupState
+	(*ConfigState)(nil),           // 112: forestall.v1.ConfigState
+	(*PendingChange)(nil),         // 113: forestall.v1.PendingChange
+	(*SpecChange)(nil),            // 114: forestall.v1.SpecChange
+	(*AccessScope)(nil),           // 115: forestall.v1.AccessScope
+	(*RoleBinding)(nil),           // 116: forestall.v1.RoleBinding
+	(*LibvirtSpec)(nil),           // 117: forestall.v1.LibvirtSpec
+	(*LibvirtAdopt)(nil),          // 118: forestall.v1.LibvirtAdopt
+	(*VMSize)(nil),                // 119: forestall.v1.VMSize
+	(*MigrationSpec)(nil),         // 120: forestall.v1.MigrationSpec
+	(*VMInfo)(nil),                // 121: forestall.v1.VMInfo
+	(*VMTask)(nil),                // 122: forestall.v1.VMTask
+	(*RemedySpec)(nil),            // 123: forestall.v1.RemedySpec
+	(*RemedyAttempt)(nil),         // 124: forestall.v1.RemedyAttempt
+	(*PgBackRestSpec)(nil),        // 125: forestall.v1.PgBackRestSpec
+	(*RestoreSpec)(nil),           // 126: forestall.v1.RestoreSpec
+	(*RestoreTarget)(nil),         // 127: forestall.v1.RestoreTarget
+	(*StandbyPositions)(nil),      // 128: forestall.v1.StandbyPositions
+	nil,                           // 129: forestall.v1.Node.LabelsEntry
+	nil,                           // 130: forestall.v1.MonitoringSignal.AttributesEntry
+	nil,                           // 131: forestall.v1.MonitoringAlert.LabelsEntry
+	nil,                           // 132: forestall.v1.ProcessSpec.EnvEntry
+	nil,                           // 133: forestall.v1.PostgresSpec.SettingsEntry
+	nil,                           // 134: forestall.v1.MySQLSpec.SettingsEntry
+	nil,                           // 135: forestall.v1.RedisSpec.SettingsEntry
+	nil,                           // 136: forestall.v1.ProbeSpec.OptionsEntry
+	nil,                           // 137: forestall.v1.HostSelector.LabelsEntry
+	nil,                           // 138: forestall.v1.Policy.AutonomyForEntry
+	nil,                           // 139: forestall.v1.DataState.FlushedEntry
+	nil,                           // 140: forestall.v1.Operation.WeightsEntry
+	nil,                           // 141: forestall.v1.LibvirtSpec.SizesEntry
+	(*durationpb.Duration)(nil),   // 142: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 143: google.protobuf.Timestamp
+	(*structpb.Struct)(nil),       // 144: google.protobuf.Struct
 }
 var file_forestall_v1_types_proto_depIdxs = []int32{
 	1,   // 0: forestall.v1.Environment.provider:type_name -> forestall.v1.HostProvider
 	2,   // 1: forestall.v1.HostProvider.sizes:type_name -> forestall.v1.HostSize
-	141, // 2: forestall.v1.HostProvider.join_timeout:type_name -> google.protobuf.Duration
-	141, // 3: forestall.v1.HostProvider.idle_timeout:type_name -> google.protobuf.Duration
+	142, // 2: forestall.v1.HostProvider.join_timeout:type_name -> google.protobuf.Duration
+	142, // 3: forestall.v1.HostProvider.idle_timeout:type_name -> google.protobuf.Duration
 	3,   // 4: forestall.v1.HostProvider.libvirt:type_name -> forestall.v1.LibvirtProvider
 	4,   // 5: forestall.v1.HostProvider.ec2:type_name -> forestall.v1.EC2Provider
-	142, // 6: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
-	142, // 7: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
-	96,  // 8: forestall.v1.Node.route_faults:type_name -> forestall.v1.RouteFault
-	59,  // 9: forestall.v1.Node.risk:type_name -> forestall.v1.NodeRisk
-	128, // 10: forestall.v1.Node.labels:type_name -> forestall.v1.Node.LabelsEntry
+	143, // 6: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
+	143, // 7: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
+	97,  // 8: forestall.v1.Node.route_faults:type_name -> forestall.v1.RouteFault
+	60,  // 9: forestall.v1.Node.risk:type_name -> forestall.v1.NodeRisk
+	129, // 10: forestall.v1.Node.labels:type_name -> forestall.v1.Node.LabelsEntry
 	6,   // 11: forestall.v1.Node.usage:type_name -> forestall.v1.NodeUsage
-	62,  // 12: forestall.v1.Node.kept_files:type_name -> forestall.v1.KeptFiles
-	141, // 13: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
+	63,  // 12: forestall.v1.Node.kept_files:type_name -> forestall.v1.KeptFiles
+	142, // 13: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
 	12,  // 14: forestall.v1.GroupSpec.process:type_name -> forestall.v1.ProcessSpec
-	27,  // 15: forestall.v1.GroupSpec.metrics:type_name -> forestall.v1.MetricsSpec
+	28,  // 15: forestall.v1.GroupSpec.metrics:type_name -> forestall.v1.MetricsSpec
 	8,   // 16: forestall.v1.GroupSpec.monitoring:type_name -> forestall.v1.MonitoringSpec
-	29,  // 17: forestall.v1.GroupSpec.probes:type_name -> forestall.v1.ProbeSpec
-	30,  // 18: forestall.v1.GroupSpec.listen:type_name -> forestall.v1.ListenSpec
-	33,  // 19: forestall.v1.GroupSpec.standbys:type_name -> forestall.v1.StandbyRule
-	38,  // 20: forestall.v1.GroupSpec.policy:type_name -> forestall.v1.Policy
-	13,  // 21: forestall.v1.GroupSpec.postgres:type_name -> forestall.v1.PostgresSpec
-	16,  // 22: forestall.v1.GroupSpec.redis:type_name -> forestall.v1.RedisSpec
-	15,  // 23: forestall.v1.GroupSpec.mysql:type_name -> forestall.v1.MySQLSpec
-	19,  // 24: forestall.v1.GroupSpec.external:type_name -> forestall.v1.ExternalSpec
-	22,  // 25: forestall.v1.GroupSpec.systemd:type_name -> forestall.v1.SystemdSpec
-	116, // 26: forestall.v1.GroupSpec.libvirt:type_name -> forestall.v1.LibvirtSpec
-	122, // 27: forestall.v1.GroupSpec.remedies:type_name -> forestall.v1.RemedySpec
-	34,  // 28: forestall.v1.GroupSpec.hosts:type_name -> forestall.v1.HostSelector
-	32,  // 29: forestall.v1.GroupSpec.role_checks:type_name -> forestall.v1.RoleChecksSpec
-	141, // 30: forestall.v1.GroupSpec.start_timeout:type_name -> google.protobuf.Duration
+	30,  // 17: forestall.v1.GroupSpec.probes:type_name -> forestall.v1.ProbeSpec
+	31,  // 18: forestall.v1.GroupSpec.listen:type_name -> forestall.v1.ListenSpec
+	34,  // 19: forestall.v1.GroupSpec.standbys:type_name -> forestall.v1.StandbyRule
+	39,  // 20: forestall.v1.GroupSpec.policy:type_name -> forestall.v1.Policy
+	14,  // 21: forestall.v1.GroupSpec.postgres:type_name -> forestall.v1.PostgresSpec
+	17,  // 22: forestall.v1.GroupSpec.redis:type_name -> forestall.v1.RedisSpec
+	16,  // 23: forestall.v1.GroupSpec.mysql:type_name -> forestall.v1.MySQLSpec
+	20,  // 24: forestall.v1.GroupSpec.external:type_name -> forestall.v1.ExternalSpec
+	23,  // 25: forestall.v1.GroupSpec.systemd:type_name -> forestall.v1.SystemdSpec
+	117, // 26: forestall.v1.GroupSpec.libvirt:type_name -> forestall.v1.LibvirtSpec
+	123, // 27: forestall.v1.GroupSpec.remedies:type_name -> forestall.v1.RemedySpec
+	35,  // 28: forestall.v1.GroupSpec.hosts:type_name -> forestall.v1.HostSelector
+	33,  // 29: forestall.v1.GroupSpec.role_checks:type_name -> forestall.v1.RoleChecksSpec
+	142, // 30: forestall.v1.GroupSpec.start_timeout:type_name -> google.protobuf.Duration
 	9,   // 31: forestall.v1.MonitoringSpec.signals:type_name -> forestall.v1.MonitoringSignal
 	10,  // 32: forestall.v1.MonitoringSpec.alerts:type_name -> forestall.v1.MonitoringAlert
-	129, // 33: forestall.v1.MonitoringSignal.attributes:type_name -> forestall.v1.MonitoringSignal.AttributesEntry
-	141, // 34: forestall.v1.MonitoringSignal.interval:type_name -> google.protobuf.Duration
-	141, // 35: forestall.v1.MonitoringSignal.max_age:type_name -> google.protobuf.Duration
-	130, // 36: forestall.v1.MonitoringAlert.labels:type_name -> forestall.v1.MonitoringAlert.LabelsEntry
-	141, // 37: forestall.v1.MonitoringAlert.max_age:type_name -> google.protobuf.Duration
-	131, // 38: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
-	25,  // 39: forestall.v1.ProcessSpec.limits:type_name -> forestall.v1.Limits
-	141, // 40: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
-	26,  // 41: forestall.v1.ProcessSpec.ready:type_name -> forestall.v1.HTTPCheck
-	26,  // 42: forestall.v1.ProcessSpec.drain:type_name -> forestall.v1.HTTPCheck
-	26,  // 43: forestall.v1.ProcessSpec.serve:type_name -> forestall.v1.HTTPCheck
-	132, // 44: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
-	141, // 45: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
-	141, // 46: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
-	14,  // 47: forestall.v1.PostgresSpec.adopt:type_name -> forestall.v1.AdoptSpec
-	14,  // 48: forestall.v1.PostgresSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
-	124, // 49: forestall.v1.PostgresSpec.pgbackrest:type_name -> forestall.v1.PgBackRestSpec
-	125, // 50: forestall.v1.PostgresSpec.restore:type_name -> forestall.v1.RestoreSpec
-	133, // 51: forestall.v1.MySQLSpec.settings:type_name -> forestall.v1.MySQLSpec.SettingsEntry
-	141, // 52: forestall.v1.MySQLSpec.drain_for:type_name -> google.protobuf.Duration
-	141, // 53: forestall.v1.MySQLSpec.stop_grace:type_name -> google.protobuf.Duration
-	14,  // 54: forestall.v1.MySQLSpec.adopt:type_name -> forestall.v1.AdoptSpec
-	14,  // 55: forestall.v1.MySQLSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
-	134, // 56: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
-	141, // 57: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
-	24,  // 58: forestall.v1.RedisSpec.users:type_name -> forestall.v1.RedisUser
-	17,  // 59: forestall.v1.RedisSpec.tls:type_name -> forestall.v1.RedisTLS
-	18,  // 60: forestall.v1.RedisSpec.adopt:type_name -> forestall.v1.RedisAdoptSpec
-	18,  // 61: forestall.v1.RedisSpec.adopt_replicas:type_name -> forestall.v1.RedisAdoptSpec
-	20,  // 62: forestall.v1.ExternalSpec.endpoints:type_name -> forestall.v1.ExternalEndpoint
-	21,  // 63: forestall.v1.ExternalSpec.snmp:type_name -> forestall.v1.SNMPSpec
-	141, // 64: forestall.v1.SNMPSpec.interval:type_name -> google.protobuf.Duration
-	23,  // 65: forestall.v1.SystemdSpec.units:type_name -> forestall.v1.SystemdUnit
-	141, // 66: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
-	28,  // 67: forestall.v1.MetricsSpec.limits:type_name -> forestall.v1.MetricLimit
-	26,  // 68: forestall.v1.ProbeSpec.http:type_name -> forestall.v1.HTTPCheck
-	141, // 69: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
-	141, // 70: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
-	135, // 71: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
-	141, // 72: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
-	141, // 73: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
-	141, // 74: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
-	31,  // 75: forestall.v1.ListenSpec.read_only:type_name -> forestall.v1.ReadOnlySpec
-	141, // 76: forestall.v1.ReadOnlySpec.max_lag:type_name -> google.protobuf.Duration
-	36,  // 77: forestall.v1.StandbyRule.when:type_name -> forestall.v1.StandbyWhen
-	37,  // 78: forestall.v1.StandbyRule.minimum:type_name -> forestall.v1.StandbyMinimum
-	34,  // 79: forestall.v1.StandbyRule.hosts:type_name -> forestall.v1.HostSelector
-	141, // 80: forestall.v1.StandbyRule.delay:type_name -> google.protobuf.Duration
-	136, // 81: forestall.v1.HostSelector.labels:type_name -> forestall.v1.HostSelector.LabelsEntry
-	141, // 82: forestall.v1.StandbyOptions.delay:type_name -> google.protobuf.Duration
-	137, // 83: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
-	141, // 84: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
-	39,  // 85: forestall.v1.Policy.suspicion:type_name -> forestall.v1.Suspicion
-	141, // 86: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
-	141, // 87: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
-	40,  // 88: forestall.v1.Policy.on_failure:type_name -> forestall.v1.OnFailure
-	41,  // 89: forestall.v1.Policy.canary:type_name -> forestall.v1.Canary
-	42,  // 90: forestall.v1.Policy.ramp:type_name -> forestall.v1.Ramp
-	141, // 91: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
-	141, // 92: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
-	43,  // 93: forestall.v1.Policy.failback:type_name -> forestall.v1.FailbackPolicy
-	141, // 94: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
-	44,  // 95: forestall.v1.Policy.benefit:type_name -> forestall.v1.Benefit
-	45,  // 96: forestall.v1.Policy.windows:type_name -> forestall.v1.Window
-	45,  // 97: forestall.v1.Policy.maintenance:type_name -> forestall.v1.Window
-	141, // 98: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
-	141, // 99: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
-	141, // 100: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
-	141, // 101: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
-	141, // 102: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
-	7,   // 103: forestall.v1.Group.spec:type_name -> forestall.v1.GroupSpec
-	142, // 104: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
-	142, // 105: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
-	142, // 106: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
-	92,  // 107: forestall.v1.Group.route:type_name -> forestall.v1.Route
-	142, // 108: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
-	54,  // 109: forestall.v1.Group.resources:type_name -> forestall.v1.Resource
-	58,  // 110: forestall.v1.Group.scores:type_name -> forestall.v1.FailureScore
-	96,  // 111: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
-	52,  // 112: forestall.v1.Group.sync:type_name -> forestall.v1.SyncState
-	53,  // 113: forestall.v1.Group.control_loss:type_name -> forestall.v1.ControlLoss
-	11,  // 114: forestall.v1.Group.unit_move:type_name -> forestall.v1.UnitMove
-	102, // 115: forestall.v1.Group.lost_weights:type_name -> forestall.v1.LostWeight
-	101, // 116: forestall.v1.Group.near:type_name -> forestall.v1.NearWork
-	50,  // 117: forestall.v1.Group.recovery:type_name -> forestall.v1.Recovery
-	107, // 118: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
-	123, // 119: forestall.v1.Group.remedies:type_name -> forestall.v1.RemedyAttempt
-	49,  // 120: forestall.v1.Group.reads:type_name -> forestall.v1.ReadEndpoint
-	77,  // 121: forestall.v1.Group.revisions:type_name -> forestall.v1.Revisions
-	48,  // 122: forestall.v1.Group.timing:type_name -> forestall.v1.Timing
-	141, // 123: forestall.v1.Group.tolerance:type_name -> google.protobuf.Duration
-	141, // 124: forestall.v1.Group.lease:type_name -> google.protobuf.Duration
-	62,  // 125: forestall.v1.Group.kept_files:type_name -> forestall.v1.KeptFiles
-	47,  // 126: forestall.v1.Group.load:type_name -> forestall.v1.GroupLoad
-	141, // 127: forestall.v1.Timing.lease:type_name -> google.protobuf.Duration
-	141, // 128: forestall.v1.Timing.outstanding:type_name -> google.protobuf.Duration
-	142, // 129: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
-	51,  // 130: forestall.v1.Recovery.found:type_name -> forestall.v1.Found
-	141, // 131: forestall.v1.Recovery.lease:type_name -> google.protobuf.Duration
-	54,  // 132: forestall.v1.Found.resource:type_name -> forestall.v1.Resource
-	71,  // 133: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
-	71,  // 134: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
-	142, // 135: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
-	142, // 136: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
-	142, // 137: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
-	142, // 138: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
-	142, // 139: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
-	142, // 140: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
-	109, // 141: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
-	110, // 142: forestall.v1.Resource.backup:type_name -> forestall.v1.BackupState
-	111, // 143: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
-	120, // 144: forestall.v1.Resource.vm:type_name -> forestall.v1.VMInfo
-	35,  // 145: forestall.v1.Resource.standby:type_name -> forestall.v1.StandbyOptions
-	127, // 146: forestall.v1.Resource.positions:type_name -> forestall.v1.StandbyPositions
-	55,  // 147: forestall.v1.Resource.repair:type_name -> forestall.v1.RepairFailure
-	142, // 148: forestall.v1.RepairFailure.at:type_name -> google.protobuf.Timestamp
-	57,  // 149: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
-	142, // 150: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
-	141, // 151: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
-	141, // 152: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
-	141, // 153: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
-	141, // 154: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
-	141, // 155: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
-	141, // 156: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
-	142, // 157: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
-	66,  // 158: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
-	57,  // 159: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
-	141, // 160: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
-	65,  // 161: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
-	66,  // 162: forestall.v1.NodeRisk.why:type_name -> forestall.v1.Contribution
-	59,  // 163: forestall.v1.HostReport.risk:type_name -> forestall.v1.NodeRisk
-	60,  // 164: forestall.v1.HostReport.watched:type_name -> forestall.v1.WatchedSeries
-	64,  // 165: forestall.v1.HostReport.watchdog:type_name -> forestall.v1.WatchdogCheck
-	142, // 166: forestall.v1.KeptFiles.since:type_name -> google.protobuf.Timestamp
-	62,  // 167: forestall.v1.KeptReport.files:type_name -> forestall.v1.KeptFiles
-	142, // 168: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
-	70,  // 169: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
-	69,  // 170: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
-	111, // 171: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
-	120, // 172: forestall.v1.Observed.vm:type_name -> forestall.v1.VMInfo
-	127, // 173: forestall.v1.Observed.granted:type_name -> forestall.v1.StandbyPositions
-	110, // 174: forestall.v1.Observed.backup:type_name -> forestall.v1.BackupState
-	68,  // 175: forestall.v1.Observed.checksums:type_name -> forestall.v1.ChecksumState
-	142, // 176: forestall.v1.ChecksumState.reset_at:type_name -> google.protobuf.Timestamp
-	142, // 177: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
-	72,  // 178: forestall.v1.DataState.received:type_name -> forestall.v1.Position
-	72,  // 179: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
-	141, // 180: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
-	71,  // 181: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
-	138, // 182: forestall.v1.DataState.flushed:type_name -> forestall.v1.DataState.FlushedEntry
-	142, // 183: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
-	81,  // 184: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
-	92,  // 185: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
-	142, // 186: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
-	142, // 187: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
-	82,  // 188: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
-	139, // 189: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
-	72,  // 190: forestall.v1.Operation.final:type_name -> forestall.v1.Position
-	79,  // 191: forestall.v1.Operation.manual:type_name -> forestall.v1.ManualFailover
-	80,  // 192: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
-	141, // 193: forestall.v1.Operation.horizon:type_name -> google.protobuf.Duration
-	126, // 194: forestall.v1.Operation.target:type_name -> forestall.v1.RestoreTarget
-	75,  // 195: forestall.v1.Operation.progress:type_name -> forestall.v1.RolloutProgress
-	74,  // 196: forestall.v1.Operation.checks:type_name -> forestall.v1.CanaryCheck
-	76,  // 197: forestall.v1.RolloutProgress.from:type_name -> forestall.v1.Version
-	76,  // 198: forestall.v1.RolloutProgress.to:type_name -> forestall.v1.Version
-	78,  // 199: forestall.v1.Revisions.earlier:type_name -> forestall.v1.Revision
-	7,   // 200: forestall.v1.Revision.spec:type_name -> forestall.v1.GroupSpec
-	141, // 201: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
-	141, // 202: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
-	45,  // 203: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
-	142, // 204: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
-	142, // 205: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
-	141, // 206: forestall.v1.StepRecord.paused:type_name -> google.protobuf.Duration
-	141, // 207: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
-	142, // 208: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
-	142, // 209: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
-	84,  // 210: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
-	143, // 211: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
-	82,  // 212: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
-	141, // 213: forestall.v1.Decision.horizon:type_name -> google.protobuf.Duration
-	142, // 214: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
-	142, // 215: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
-	142, // 216: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
-	142, // 217: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
-	142, // 218: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
-	88,  // 219: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
-	89,  // 220: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
-	89,  // 221: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
-	142, // 222: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
-	82,  // 223: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
-	141, // 224: forestall.v1.Alarm.horizon:type_name -> google.protobuf.Duration
-	142, // 225: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
-	142, // 226: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
-	30,  // 227: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
-	93,  // 228: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
-	142, // 229: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
-	97,  // 230: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
-	95,  // 231: forestall.v1.RouterStatus.reads:type_name -> forestall.v1.ReadStatus
-	98,  // 232: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
-	141, // 233: forestall.v1.EndpointStatus.longest_wait:type_name -> google.protobuf.Duration
-	141, // 234: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
-	100, // 235: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
-	142, // 236: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
-	143, // 237: forestall.v1.Event.object:type_name -> google.protobuf.Struct
-	141, // 238: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
-	142, // 239: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	142, // 240: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	106, // 241: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
-	114, // 242: forestall.v1.JoinToken.scope:type_name -> forestall.v1.AccessScope
-	142, // 243: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
-	142, // 244: forestall.v1.Protection.checked_at:type_name -> google.protobuf.Timestamp
-	108, // 245: forestall.v1.Protection.environment:type_name -> forestall.v1.ProtectionLevel
-	142, // 246: forestall.v1.ProtectionLevel.checked_at:type_name -> google.protobuf.Timestamp
-	141, // 247: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
-	142, // 248: forestall.v1.BackupState.last_backup:type_name -> google.protobuf.Timestamp
-	142, // 249: forestall.v1.BackupState.due:type_name -> google.protobuf.Timestamp
-	142, // 250: forestall.v1.BackupState.last_archived:type_name -> google.protobuf.Timestamp
-	142, // 251: forestall.v1.BackupState.failing_since:type_name -> google.protobuf.Timestamp
-	112, // 252: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
-	115, // 253: forestall.v1.AccessScope.roles:type_name -> forestall.v1.RoleBinding
-	117, // 254: forestall.v1.LibvirtSpec.adopt:type_name -> forestall.v1.LibvirtAdopt
-	140, // 255: forestall.v1.LibvirtSpec.sizes:type_name -> forestall.v1.LibvirtSpec.SizesEntry
-	141, // 256: forestall.v1.LibvirtSpec.stop_grace:type_name -> google.protobuf.Duration
-	119, // 257: forestall.v1.LibvirtSpec.migration:type_name -> forestall.v1.MigrationSpec
-	141, // 258: forestall.v1.LibvirtSpec.reset_after:type_name -> google.protobuf.Duration
-	141, // 259: forestall.v1.MigrationSpec.timeout:type_name -> google.protobuf.Duration
-	141, // 260: forestall.v1.MigrationSpec.max_downtime:type_name -> google.protobuf.Duration
-	141, // 261: forestall.v1.RemedySpec.timeout:type_name -> google.protobuf.Duration
-	142, // 262: forestall.v1.RemedyAttempt.at:type_name -> google.protobuf.Timestamp
-	124, // 263: forestall.v1.RestoreSpec.from:type_name -> forestall.v1.PgBackRestSpec
-	126, // 264: forestall.v1.RestoreSpec.target:type_name -> forestall.v1.RestoreTarget
-	72,  // 265: forestall.v1.StandbyPositions.required:type_name -> forestall.v1.Position
-	72,  // 266: forestall.v1.StandbyPositions.replayed:type_name -> forestall.v1.Position
-	72,  // 267: forestall.v1.StandbyPositions.primary:type_name -> forestall.v1.Position
-	72,  // 268: forestall.v1.DataState.FlushedEntry.value:type_name -> forestall.v1.Position
-	118, // 269: forestall.v1.LibvirtSpec.SizesEntry.value:type_name -> forestall.v1.VMSize
-	270, // [270:270] is the sub-list for method output_type
-	270, // [270:270] is the sub-list for method input_type
-	270, // [270:270] is the sub-list for extension type_name
-	270, // [270:270] is the sub-list for extension extendee
-	0,   // [0:270] is the sub-list for field type_name
+	130, // 33: forestall.v1.MonitoringSignal.attributes:type_name -> forestall.v1.MonitoringSignal.AttributesEntry
+	142, // 34: forestall.v1.MonitoringSignal.interval:type_name -> google.protobuf.Duration
+	142, // 35: forestall.v1.MonitoringSignal.max_age:type_name -> google.protobuf.Duration
+	131, // 36: forestall.v1.MonitoringAlert.labels:type_name -> forestall.v1.MonitoringAlert.LabelsEntry
+	142, // 37: forestall.v1.MonitoringAlert.max_age:type_name -> google.protobuf.Duration
+	132, // 38: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
+	26,  // 39: forestall.v1.ProcessSpec.limits:type_name -> forestall.v1.Limits
+	142, // 40: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
+	27,  // 41: forestall.v1.ProcessSpec.ready:type_name -> forestall.v1.HTTPCheck
+	27,  // 42: forestall.v1.ProcessSpec.drain:type_name -> forestall.v1.HTTPCheck
+	27,  // 43: forestall.v1.ProcessSpec.serve:type_name -> forestall.v1.HTTPCheck
+	13,  // 44: forestall.v1.ProcessSpec.container:type_name -> forestall.v1.ContainerSpec
+	133, // 45: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
+	142, // 46: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
+	142, // 47: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
+	15,  // 48: forestall.v1.PostgresSpec.adopt:type_name -> forestall.v1.AdoptSpec
+	15,  // 49: forestall.v1.PostgresSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
+	125, // 50: forestall.v1.PostgresSpec.pgbackrest:type_name -> forestall.v1.PgBackRestSpec
+	126, // 51: forestall.v1.PostgresSpec.restore:type_name -> forestall.v1.RestoreSpec
+	134, // 52: forestall.v1.MySQLSpec.settings:type_name -> forestall.v1.MySQLSpec.SettingsEntry
+	142, // 53: forestall.v1.MySQLSpec.drain_for:type_name -> google.protobuf.Duration
+	142, // 54: forestall.v1.MySQLSpec.stop_grace:type_name -> google.protobuf.Duration
+	15,  // 55: forestall.v1.MySQLSpec.adopt:type_name -> forestall.v1.AdoptSpec
+	15,  // 56: forestall.v1.MySQLSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
+	135, // 57: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
+	142, // 58: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
+	25,  // 59: forestall.v1.RedisSpec.users:type_name -> forestall.v1.RedisUser
+	18,  // 60: forestall.v1.RedisSpec.tls:type_name -> forestall.v1.RedisTLS
+	19,  // 61: forestall.v1.RedisSpec.adopt:type_name -> forestall.v1.RedisAdoptSpec
+	19,  // 62: forestall.v1.RedisSpec.adopt_replicas:type_name -> forestall.v1.RedisAdoptSpec
+	21,  // 63: forestall.v1.ExternalSpec.endpoints:type_name -> forestall.v1.ExternalEndpoint
+	22,  // 64: forestall.v1.ExternalSpec.snmp:type_name -> forestall.v1.SNMPSpec
+	142, // 65: forestall.v1.SNMPSpec.interval:type_name -> google.protobuf.Duration
+	24,  // 66: forestall.v1.SystemdSpec.units:type_name -> forestall.v1.SystemdUnit
+	142, // 67: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
+	29,  // 68: forestall.v1.MetricsSpec.limits:type_name -> forestall.v1.MetricLimit
+	27,  // 69: forestall.v1.ProbeSpec.http:type_name -> forestall.v1.HTTPCheck
+	142, // 70: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
+	142, // 71: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
+	136, // 72: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
+	142, // 73: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
+	142, // 74: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
+	142, // 75: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
+	32,  // 76: forestall.v1.ListenSpec.read_only:type_name -> forestall.v1.ReadOnlySpec
+	142, // 77: forestall.v1.ReadOnlySpec.max_lag:type_name -> google.protobuf.Duration
+	37,  // 78: forestall.v1.StandbyRule.when:type_name -> forestall.v1.StandbyWhen
+	38,  // 79: forestall.v1.StandbyRule.minimum:type_name -> forestall.v1.StandbyMinimum
+	35,  // 80: forestall.v1.StandbyRule.hosts:type_name -> forestall.v1.HostSelector
+	142, // 81: forestall.v1.StandbyRule.delay:type_name -> google.protobuf.Duration
+	137, // 82: forestall.v1.HostSelector.labels:type_name -> forestall.v1.HostSelector.LabelsEntry
+	142, // 83: forestall.v1.StandbyOptions.delay:type_name -> google.protobuf.Duration
+	138, // 84: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
+	142, // 85: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
+	40,  // 86: forestall.v1.Policy.suspicion:type_name -> forestall.v1.Suspicion
+	142, // 87: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
+	142, // 88: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
+	41,  // 89: forestall.v1.Policy.on_failure:type_name -> forestall.v1.OnFailure
+	42,  // 90: forestall.v1.Policy.canary:type_name -> forestall.v1.Canary
+	43,  // 91: forestall.v1.Policy.ramp:type_name -> forestall.v1.Ramp
+	142, // 92: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
+	142, // 93: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
+	44,  // 94: forestall.v1.Policy.failback:type_name -> forestall.v1.FailbackPolicy
+	142, // 95: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
+	45,  // 96: forestall.v1.Policy.benefit:type_name -> forestall.v1.Benefit
+	46,  // 97: forestall.v1.Policy.windows:type_name -> forestall.v1.Window
+	46,  // 98: forestall.v1.Policy.maintenance:type_name -> forestall.v1.Window
+	142, // 99: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
+	142, // 100: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
+	142, // 101: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
+	142, // 102: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
+	142, // 103: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
+	7,   // 104: forestall.v1.Group.spec:type_name -> forestall.v1.GroupSpec
+	143, // 105: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
+	143, // 106: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
+	143, // 107: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
+	93,  // 108: forestall.v1.Group.route:type_name -> forestall.v1.Route
+	143, // 109: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
+	55,  // 110: forestall.v1.Group.resources:type_name -> forestall.v1.Resource
+	59,  // 111: forestall.v1.Group.scores:type_name -> forestall.v1.FailureScore
+	97,  // 112: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
+	53,  // 113: forestall.v1.Group.sync:type_name -> forestall.v1.SyncState
+	54,  // 114: forestall.v1.Group.control_loss:type_name -> forestall.v1.ControlLoss
+	11,  // 115: forestall.v1.Group.unit_move:type_name -> forestall.v1.UnitMove
+	103, // 116: forestall.v1.Group.lost_weights:type_name -> forestall.v1.LostWeight
+	102, // 117: forestall.v1.Group.near:type_name -> forestall.v1.NearWork
+	51,  // 118: forestall.v1.Group.recovery:type_name -> forestall.v1.Recovery
+	108, // 119: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
+	124, // 120: forestall.v1.Group.remedies:type_name -> forestall.v1.RemedyAttempt
+	50,  // 121: forestall.v1.Group.reads:type_name -> forestall.v1.ReadEndpoint
+	78,  // 122: forestall.v1.Group.revisions:type_name -> forestall.v1.Revisions
+	49,  // 123: forestall.v1.Group.timing:type_name -> forestall.v1.Timing
+	142, // 124: forestall.v1.Group.tolerance:type_name -> google.protobuf.Duration
+	142, // 125: forestall.v1.Group.lease:type_name -> google.protobuf.Duration
+	63,  // 126: forestall.v1.Group.kept_files:type_name -> forestall.v1.KeptFiles
+	48,  // 127: forestall.v1.Group.load:type_name -> forestall.v1.GroupLoad
+	142, // 128: forestall.v1.Timing.lease:type_name -> google.protobuf.Duration
+	142, // 129: forestall.v1.Timing.outstanding:type_name -> google.protobuf.Duration
+	143, // 130: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
+	52,  // 131: forestall.v1.Recovery.found:type_name -> forestall.v1.Found
+	142, // 132: forestall.v1.Recovery.lease:type_name -> google.protobuf.Duration
+	55,  // 133: forestall.v1.Found.resource:type_name -> forestall.v1.Resource
+	72,  // 134: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
+	72,  // 135: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
+	143, // 136: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
+	143, // 137: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
+	143, // 138: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
+	143, // 139: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
+	143, // 140: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
+	143, // 141: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
+	110, // 142: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
+	111, // 143: forestall.v1.Resource.backup:type_name -> forestall.v1.BackupState
+	112, // 144: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
+	121, // 145: forestall.v1.Resource.vm:type_name -> forestall.v1.VMInfo
+	36,  // 146: forestall.v1.Resource.standby:type_name -> forestall.v1.StandbyOptions
+	128, // 147: forestall.v1.Resource.positions:type_name -> forestall.v1.StandbyPositions
+	56,  // 148: forestall.v1.Resource.repair:type_name -> forestall.v1.RepairFailure
+	143, // 149: forestall.v1.RepairFailure.at:type_name -> google.protobuf.Timestamp
+	58,  // 150: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
+	143, // 151: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
+	142, // 152: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
+	142, // 153: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
+	142, // 154: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
+	142, // 155: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
+	142, // 156: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
+	142, // 157: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
+	143, // 158: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
+	67,  // 159: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
+	58,  // 160: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
+	142, // 161: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
+	66,  // 162: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
+	67,  // 163: forestall.v1.NodeRisk.why:type_name -> forestall.v1.Contribution
+	60,  // 164: forestall.v1.HostReport.risk:type_name -> forestall.v1.NodeRisk
+	61,  // 165: forestall.v1.HostReport.watched:type_name -> forestall.v1.WatchedSeries
+	65,  // 166: forestall.v1.HostReport.watchdog:type_name -> forestall.v1.WatchdogCheck
+	143, // 167: forestall.v1.KeptFiles.since:type_name -> google.protobuf.Timestamp
+	63,  // 168: forestall.v1.KeptReport.files:type_name -> forestall.v1.KeptFiles
+	143, // 169: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
+	71,  // 170: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
+	70,  // 171: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
+	112, // 172: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
+	121, // 173: forestall.v1.Observed.vm:type_name -> forestall.v1.VMInfo
+	128, // 174: forestall.v1.Observed.granted:type_name -> forestall.v1.StandbyPositions
+	111, // 175: forestall.v1.Observed.backup:type_name -> forestall.v1.BackupState
+	69,  // 176: forestall.v1.Observed.checksums:type_name -> forestall.v1.ChecksumState
+	143, // 177: forestall.v1.ChecksumState.reset_at:type_name -> google.protobuf.Timestamp
+	143, // 178: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
+	73,  // 179: forestall.v1.DataState.received:type_name -> forestall.v1.Position
+	73,  // 180: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
+	142, // 181: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
+	72,  // 182: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
+	139, // 183: forestall.v1.DataState.flushed:type_name -> forestall.v1.DataState.FlushedEntry
+	143, // 184: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
+	82,  // 185: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
+	93,  // 186: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
+	143, // 187: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
+	143, // 188: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
+	83,  // 189: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
+	140, // 190: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
+	73,  // 191: forestall.v1.Operation.final:type_name -> forestall.v1.Position
+	80,  // 192: forestall.v1.Operation.manual:type_name -> forestall.v1.ManualFailover
+	81,  // 193: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
+	142, // 194: forestall.v1.Operation.horizon:type_name -> google.protobuf.Duration
+	127, // 195: forestall.v1.Operation.target:type_name -> forestall.v1.RestoreTarget
+	76,  // 196: forestall.v1.Operation.progress:type_name -> forestall.v1.RolloutProgress
+	75,  // 197: forestall.v1.Operation.checks:type_name -> forestall.v1.CanaryCheck
+	77,  // 198: forestall.v1.RolloutProgress.from:type_name -> forestall.v1.Version
+	77,  // 199: forestall.v1.RolloutProgress.to:type_name -> forestall.v1.Version
+	79,  // 200: forestall.v1.Revisions.earlier:type_name -> forestall.v1.Revision
+	7,   // 201: forestall.v1.Revision.spec:type_name -> forestall.v1.GroupSpec
+	142, // 202: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
+	142, // 203: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
+	46,  // 204: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
+	143, // 205: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
+	143, // 206: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
+	142, // 207: forestall.v1.StepRecord.paused:type_name -> google.protobuf.Duration
+	142, // 208: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
+	143, // 209: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
+	143, // 210: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
+	85,  // 211: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
+	144, // 212: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
+	83,  // 213: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
+	142, // 214: forestall.v1.Decision.horizon:type_name -> google.protobuf.Duration
+	143, // 215: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
+	143, // 216: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
+	143, // 217: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
+	143, // 218: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
+	143, // 219: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
+	89,  // 220: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
+	90,  // 221: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
+	90,  // 222: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
+	143, // 223: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
+	83,  // 224: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
+	142, // 225: forestall.v1.Alarm.horizon:type_name -> google.protobuf.Duration
+	143, // 226: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
+	143, // 227: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
+	31,  // 228: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
+	94,  // 229: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
+	143, // 230: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
+	98,  // 231: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
+	96,  // 232: forestall.v1.RouterStatus.reads:type_name -> forestall.v1.ReadStatus
+	99,  // 233: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
+	142, // 234: forestall.v1.EndpointStatus.longest_wait:type_name -> google.protobuf.Duration
+	142, // 235: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
+	101, // 236: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
+	143, // 237: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
+	144, // 238: forestall.v1.Event.object:type_name -> google.protobuf.Struct
+	142, // 239: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
+	143, // 240: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	143, // 241: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	107, // 242: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
+	115, // 243: forestall.v1.JoinToken.scope:type_name -> forestall.v1.AccessScope
+	143, // 244: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
+	143, // 245: forestall.v1.Protection.checked_at:type_name -> google.protobuf.Timestamp
+	109, // 246: forestall.v1.Protection.environment:type_name -> forestall.v1.ProtectionLevel
+	143, // 247: forestall.v1.ProtectionLevel.checked_at:type_name -> google.protobuf.Timestamp
+	142, // 248: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
+	143, // 249: forestall.v1.BackupState.last_backup:type_name -> google.protobuf.Timestamp
+	143, // 250: forestall.v1.BackupState.due:type_name -> google.protobuf.Timestamp
+	143, // 251: forestall.v1.BackupState.last_archived:type_name -> google.protobuf.Timestamp
+	143, // 252: forestall.v1.BackupState.failing_since:type_name -> google.protobuf.Timestamp
+	113, // 253: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
+	116, // 254: forestall.v1.AccessScope.roles:type_name -> forestall.v1.RoleBinding
+	118, // 255: forestall.v1.LibvirtSpec.adopt:type_name -> forestall.v1.LibvirtAdopt
+	141, // 256: forestall.v1.LibvirtSpec.sizes:type_name -> forestall.v1.LibvirtSpec.SizesEntry
+	142, // 257: forestall.v1.LibvirtSpec.stop_grace:type_name -> google.protobuf.Duration
+	120, // 258: forestall.v1.LibvirtSpec.migration:type_name -> forestall.v1.MigrationSpec
+	142, // 259: forestall.v1.LibvirtSpec.reset_after:type_name -> google.protobuf.Duration
+	142, // 260: forestall.v1.MigrationSpec.timeout:type_name -> google.protobuf.Duration
+	142, // 261: forestall.v1.MigrationSpec.max_downtime:type_name -> google.protobuf.Duration
+	142, // 262: forestall.v1.RemedySpec.timeout:type_name -> google.protobuf.Duration
+	143, // 263: forestall.v1.RemedyAttempt.at:type_name -> google.protobuf.Timestamp
+	125, // 264: forestall.v1.RestoreSpec.from:type_name -> forestall.v1.PgBackRestSpec
+	127, // 265: forestall.v1.RestoreSpec.target:type_name -> forestall.v1.RestoreTarget
+	73,  // 266: forestall.v1.StandbyPositions.required:type_name -> forestall.v1.Position
+	73,  // 267: forestall.v1.StandbyPositions.replayed:type_name -> forestall.v1.Position
+	73,  // 268: forestall.v1.StandbyPositions.primary:type_name -> forestall.v1.Position
+	73,  // 269: forestall.v1.DataState.FlushedEntry.value:type_name -> forestall.v1.Position
+	119, // 270: forestall.v1.LibvirtSpec.SizesEntry.value:type_name -> forestall.v1.VMSize
+	271, // [271:271] is the sub-list for method output_type
+	271, // [271:271] is the sub-list for method input_type
+	271, // [271:271] is the sub-list for extension type_name
+	271, // [271:271] is the sub-list for extension extendee
+	0,   // [0:271] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_types_proto_init() }
@@ -14775,14 +14890,14 @@ func file_forestall_v1_types_proto_init() {
 	}
 	file_forestall_v1_types_proto_msgTypes[5].OneofWrappers = []any{}
 	file_forestall_v1_types_proto_msgTypes[6].OneofWrappers = []any{}
-	file_forestall_v1_types_proto_msgTypes[104].OneofWrappers = []any{}
+	file_forestall_v1_types_proto_msgTypes[105].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forestall_v1_types_proto_rawDesc), len(file_forestall_v1_types_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   141,
+			NumMessages:   142,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -593,7 +593,7 @@ func (p *controlPlane) ListServers(context.Context, *forestallpb.ListServersRequ
 func (p *controlPlane) Plan(ctx context.Context, r *forestallpb.PlanRequest) (*forestallpb.PlanResponse, error) {
 	var spec *forestall.GroupSpec
 	if r.GetSpec() != nil {
-		s, err := p.resolvedSpec(ctx, r.GetSpec())
+		s, err := p.resolvedSpec(ctx, r.GetSpec(), false)
 		if err != nil {
 			return nil, err
 		}

@@ -174,7 +174,7 @@ func (r replayed) RecvMsg(m any) error {
 
 // resolvedSpec converts a group spec like groupSpec, and also resolves its environment names
 // within the federation.
-func (p *controlPlane) resolvedSpec(ctx context.Context, m *forestallpb.GroupSpec) (forestall.GroupSpec, error) {
+func (p *controlPlane) resolvedSpec(ctx context.Context, m *forestallpb.GroupSpec, pull bool) (forestall.GroupSpec, error) {
 	spec, err := groupSpec(m)
 	if b, ok := p.backend.(FederationBackend); ok && err == nil {
 		spec, err = b.ResolveSpec(ctx, spec)
@@ -182,5 +182,5 @@ func (p *controlPlane) resolvedSpec(ctx context.Context, m *forestallpb.GroupSpe
 	if err != nil {
 		return spec, err
 	}
-	return p.withSoftware(ctx, spec), nil
+	return p.withSoftware(ctx, spec, pull)
 }

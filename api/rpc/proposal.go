@@ -17,6 +17,9 @@ type proposalBackend interface {
 	// ResolveSoftware completes a database's spec that does not name its programs or its TLS. A new group gets
 	// the installed ones, and an existing group keeps its own.
 	ResolveSoftware(context.Context, forestall.GroupSpec) forestall.GroupSpec
+	// ResolveImage sets process.artifact to process.image and its digest. A new tag needs pull, and has
+	// no digest otherwise. While a node pulls the image, the error wraps forestall.ErrPulling.
+	ResolveImage(ctx context.Context, spec forestall.GroupSpec, pull bool) (forestall.GroupSpec, error)
 }
 
 type proposals struct {
@@ -28,6 +31,7 @@ func (s proposals) ProposeGroup(ctx context.Context, r *forestallpb.ProposeGroup
 	request := discovered.Request{
 		Create: r.GetCreate(), Protect: r.GetProtect(), ID: forestall.GroupID(r.GetId()), Copies: int(r.GetCopies()),
 		Listen: r.GetListen(), WriterPolicy: forestall.WriterPolicy(r.GetWriterPolicy()), Port: int(r.GetPort()),
+		Image: r.GetImage(), HealthPath: r.GetHealthPath(), Env: r.GetEnv(),
 	}
 	for _, node := range r.GetNodes() {
 		request.Nodes = append(request.Nodes, forestall.NodeID(node))
@@ -43,10 +47,10 @@ func (s proposals) ProposeGroup(ctx context.Context, r *forestallpb.ProposeGroup
 	return &forestallpb.ProposeGroupResponse{Spec: spec, Document: conf.EncodeGroup(p.Spec), Notes: p.Notes, Exists: p.Exists, Unit: p.Unit}, err
 }
 
-// withSoftware returns spec with the programs that it would get if it were applied.
-func (p *controlPlane) withSoftware(ctx context.Context, spec forestall.GroupSpec) forestall.GroupSpec {
+// withSoftware returns spec with the programs or the image that it would get if it were applied.
+func (p *controlPlane) withSoftware(ctx context.Context, spec forestall.GroupSpec, pull bool) (forestall.GroupSpec, error) {
 	if b, ok := p.backend.(proposalBackend); ok {
-		return b.ResolveSoftware(ctx, spec)
+		return b.ResolveImage(ctx, b.ResolveSoftware(ctx, spec), pull)
 	}
-	return spec
+	return spec, nil
 }

@@ -11,7 +11,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
-
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/forestall/forestall/api/convert"
@@ -181,7 +180,7 @@ func (p *controlPlane) ApplyGroup(ctx context.Context, r *forestallpb.ApplyGroup
 	if err != nil {
 		return nil, err
 	}
-	spec, err := p.resolvedSpec(ctx, r.GetSpec())
+	spec, err := p.resolvedSpec(ctx, r.GetSpec(), !w.ValidateOnly)
 	if err != nil {
 		return nil, err
 	}

@@ -73,6 +73,8 @@ var driverTable = []driverEntry{
 				Helper: []string{"/proc/self/exe", "exec-with-limits"}, // the running binary, even after an upgrade
 				Cgroup: cfg.Cgroup, Check: checkOwnInstance, Probes: allProbes(), Log: log,
 				CheckGuardian: func() error { return checkGuardianCgroup(cfg.Cgroup) },
+				Engine:        cfg.ContainerEngine, DataDir: cfg.DataDir,
+				CheckContainerGuardian: func() error { return checkGuardianFencesContainers(cfg.Cgroup) },
 			})
 		},
 		owns:   process.Owns,

@@ -84,6 +84,7 @@ var subcommands = map[string]func(ctx context.Context, args []string) error{
 	"check-removal":  func(ctx context.Context, args []string) error { return checkRemoval(ctx, args, os.Stdout) },
 	"release-all":    func(ctx context.Context, args []string) error { return releaseAll(ctx, args, os.Stdout) },
 	"stop-guardians": stopGuardians,
+	fencesContainers: func(context.Context, []string) error { return nil },
 	"probe":          func(ctx context.Context, args []string) error { return probe(ctx, args, os.Stdout) },
 	"bench":          func(ctx context.Context, args []string) error { return bench(ctx, args, os.Stdout) },
 	"bench-workload": func(ctx context.Context, args []string) error { return benchWorkload(ctx, args) },

@@ -214,10 +214,13 @@ func (w *Watch) awaitExit(ctx context.Context, id forestall.ResourceID, look Pro
 // Reap collects and records the exit status of the main process of resource id, if
 // that is a child of the agent and has exited.
 func (w *Watch) Reap(id forestall.ResourceID, first procset.Proc) {
-	how := first.Reap()
-	if how == "" {
-		return
+	if how := first.Reap(); how != "" {
+		w.SetExit(id, how)
 	}
+}
+
+// SetExit records how the main process of resource id has exited.
+func (w *Watch) SetExit(id forestall.ResourceID, how string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.exits == nil {

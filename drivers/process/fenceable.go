@@ -19,8 +19,11 @@ func (d *Driver) checkFenceable(ref drivers.Ref, r record) error {
 	if d.cfg.Cgroup == "" {
 		return errNoCgroup
 	}
-	if !cgroupMembers(d.group(ref.Resource))[r.PID] && r.alive() {
+	if r.Container.ID == "" && !cgroupMembers(d.group(ref.Resource))[r.PID] && r.alive() {
 		return errors.New("the instance was started outside its cgroup, so a child process could escape fencing; run forestall group restart " + string(ref.Group))
+	}
+	if check := d.cfg.CheckContainerGuardian; check != nil && ref.Spec.Process.Image != "" {
+		return check()
 	}
 	if d.cfg.CheckGuardian != nil {
 		return d.cfg.CheckGuardian()
@@ -30,6 +33,9 @@ func (d *Driver) checkFenceable(ref drivers.Ref, r record) error {
 
 // instance describes the resource for the check that its server is among its processes.
 func (d *Driver) instance(ref drivers.Ref, r record) contain.Instance {
+	if p := ref.Spec.Process; r.Container.Port != 0 || p.Image != "" && !p.Container.HostNetwork { // the engine holds the published port
+		r.Port = 0
+	}
 	return contain.Instance{Ref: ref, Port: r.Port, Members: func() ([]procset.Proc, error) {
 		_, all, err := d.listProcesses(ref)
 		return all, err

@@ -19,6 +19,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/internal/engine"
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/host/procset"
 )
@@ -26,17 +27,25 @@ import (
 // errLeftoverProcesses means that processes of an earlier start are still running.
 var errLeftoverProcesses = errors.New("processes from a previous start are still running")
 
+var errStartCanceled = errors.New("the start was canceled by a stop or a newer start")
+
 // start starts the resource's process unless it is already running. It first stores a new
 // start token in the state file. It then runs the launcher in a new session, with an
 // environment variable that marks it as the resource's. The launcher checks the token, records
 // its PID, sets the limits and executes the command. If start is interrupted at any step, the
 // state file or the marker variable still identifies the process, so a retry never starts a
-// second one.
+// second one. A container gets an open gate instead of a launcher.
 func (d *Driver) start(ctx context.Context, ref drivers.Ref) (record, error) {
-	already, cg := false, d.group(ref.Resource)
+	already, cg, slot := false, d.group(ref.Resource), engine.SlotOf(ref.Dir)
+	if r, err := stateFile.Read(owned.PlaceOf(ref.Dir)); err == nil && !r.alive() {
+		d.removeContainers(ctx, ref)
+	}
 	prepare := func(r *record) error {
 		if already = r.alive(); already {
 			return nil
+		}
+		if err := slot.Close(); err != nil {
+			return err
 		}
 		left, err := r.members(ref.Dir, cg)
 		if err != nil {
@@ -60,6 +69,9 @@ func (d *Driver) start(ctx context.Context, ref drivers.Ref) (record, error) {
 		r.Launched, r.Starting = launchConfigOf(ref, r.Port), true
 		r.LogStart = logSizes(owned.PlaceOf(ref.Dir))
 		r.Launch, r.PID, r.Start, r.Boot, r.SyncedAt = rand.Text(), 0, 0, "", time.Time{}
+		if r.Container = (container{}); ref.Spec.Process.Image != "" {
+			return slot.Open(r.Launch) // under the lock, so that a later stop closes it
+		}
 		return nil
 	}
 	r, err := change(ctx, ref, prepare)
@@ -97,6 +109,9 @@ func invocation(ref drivers.Ref, port int) (args, env []string, account owned.Ac
 // launch starts the launcher and returns once it has executed the command.
 func (d *Driver) launch(ctx context.Context, ref drivers.Ref, r record, cg string) error {
 	spec, p := ref.Spec.Process, owned.PlaceOf(ref.Dir)
+	if spec.Image != "" {
+		return d.launchContainer(ctx, ref, r)
+	}
 	args, env, account, err := invocation(ref, r.Port)
 	if err != nil {
 		return err
@@ -248,7 +263,7 @@ func claim(dir, token string) error {
 		return err
 	}
 	if r.Launch != token || r.PID != 0 {
-		return errors.New("the start was canceled by a stop or a newer start")
+		return errStartCanceled
 	}
 	self, ok := procset.Look(os.Getpid())
 	if !ok {
@@ -333,6 +348,14 @@ func environment(ref drivers.Ref, vars forestall.Variables) ([]string, error) {
 			env = append(env, k+"="+v)
 		}
 	}
+	slices.Sort(env)
+	own, err := specEnvironment(ref, vars)
+	return append(append(env, own...), owned.PlaceOf(ref.Dir).Marker(), "FORESTALL_TASK="+string(ref.Task)), err
+}
+
+// specEnvironment returns the variables that follow from the spec. The last value of a name applies.
+func specEnvironment(ref drivers.Ref, vars forestall.Variables) (env []string, _ error) {
+	spec := ref.Spec.Process
 	for k, v := range spec.Env {
 		v, err := vars.Expand(v)
 		if err != nil {
@@ -345,9 +368,8 @@ func environment(ref drivers.Ref, vars forestall.Variables) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	env = append(env, secrets...) // os/exec uses the last value of a name
-	return append(env, owned.PlaceOf(ref.Dir).Marker(),
-		"FORESTALL_RESOURCE="+string(ref.Resource), "FORESTALL_GROUP="+string(ref.Group), "FORESTALL_TASK="+string(ref.Task),
+	return append(append(env, secrets...),
+		"FORESTALL_RESOURCE="+string(ref.Resource), "FORESTALL_GROUP="+string(ref.Group),
 		fmt.Sprintf("FORESTALL_LIMIT_MEMORY_BYTES=%d", int64(spec.Limits.Memory)),
 		fmt.Sprintf("FORESTALL_LIMIT_DISK_BYTES=%d", int64(spec.Limits.Disk)),
 		fmt.Sprintf("FORESTALL_LIMIT_OPEN_FILES=%d", spec.Limits.OpenFiles)), nil

@@ -16,7 +16,10 @@ func (*Driver) LogStreams(_ context.Context, ref drivers.Ref, _ func(string) err
 	if spec := ref.Spec.Process; spec.Log != "" {
 		file := logfile.Source{Permit: logfile.Below(p, "data", nil)}
 		_, file.Path = drivers.Layout(p.String(), ref.Spec)
-		if file.As, err = accountOf(spec.OSUser); err == nil {
+		if spec.Image == "" { // only root can reach a container's files
+			file.As, err = accountOf(spec.OSUser)
+		}
+		if err == nil {
 			all = append(all, file.Stream("file"))
 		}
 	}

@@ -2,6 +2,7 @@ package process
 
 import (
 	"context"
+	"errors"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -9,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/forestall/forestall/drivers/internal/engine"
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/host/procset"
 )
@@ -24,7 +26,7 @@ func (r record) alive() bool {
 	return r.mainProcess().Alive()
 }
 
-// members returns the processes of an instance: those in its cgroup, those with
+// members returns the processes of an instance: those in its cgroup or container, those with
 // its tag or environment marker, and those in the main process's session. A
 // session ID can be reused, so after the main process has exited, a member of the
 // session counts only if it has a file in the resource directory open. It scans
@@ -45,11 +47,12 @@ func (r record) memberSince(start uint64, resourceDir, cgroup string) func(procs
 func (r record) killer(resourceDir, cgroup string) owned.Killer {
 	below := owned.PlaceOf(resourceDir).String() + "/"
 	return func(ctx context.Context) error {
-		return procset.Kill(ctx, func() ([]procset.Proc, error) { return procset.Find(r.matcher(resourceDir, below, cgroup)) })
+		closed := engine.SlotOf(resourceDir).Close()
+		return errors.Join(closed, procset.Kill(ctx, func() ([]procset.Proc, error) { return procset.Find(r.matcher(resourceDir, below, cgroup)) }))
 	}
 }
 
-// matcher returns a function that recognizes an instance's processes by cgroup, rlimit tag and
+// matcher returns a function that recognizes an instance's processes by cgroup, container, rlimit tag and
 // session. It is valid for one scan of the host's processes.
 func (r record) matcher(resourceDir, below, cgroup string) func(procset.Proc) bool {
 	inGroup := cgroupMembers(cgroup)
@@ -58,10 +61,10 @@ func (r record) matcher(resourceDir, below, cgroup string) func(procset.Proc) bo
 	if known && there && first.Start != r.Start {
 		known = false // the PID was reused, so the old session has no members left
 	}
-	tag := tagOf(resourceDir)
+	tag, inContainer := tagOf(resourceDir), engine.Contains(engine.SlotOf(resourceDir).ID())
 	return func(p procset.Proc) bool {
 		insider := known && p.Session == r.PID && p.Start >= r.Start
-		return inGroup[p.PID] || hasTag(p.PID, tag) || insider && (there || hasOpenBelow(strconv.Itoa(p.PID), below))
+		return inGroup[p.PID] || hasTag(p.PID, tag) || inContainer(p) || insider && (there || hasOpenBelow(strconv.Itoa(p.PID), below))
 	}
 }
 

@@ -50,7 +50,9 @@ func (d *Driver) postMortem(ref drivers.Ref, r record) string {
 	}
 	if limits.Memory > 0 {
 		how := "RLIMIT_DATA, which counts all private writable mappings, not only resident memory"
-		if cg := d.group(ref.Resource); cg != "" {
+		if r.Container.ID != "" && hasMemoryController() {
+			how = "the container's cgroup"
+		} else if cg := d.group(ref.Resource); cg != "" {
 			if _, err := os.Stat(filepath.Join(cg, "memory.max")); err == nil {
 				how = "cgroup memory.max"
 			}

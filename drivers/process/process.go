@@ -1,6 +1,6 @@
 // Package process is the driver for ordinary programs. Each instance is a command that
 // runs without a shell in its own session, with its own directory, port and resource
-// limits.
+// limits. An instance of process.image is a container instead.
 //
 // An instance survives a restart of the agent and is never started twice. The driver
 // kills only processes that it started, or their descendants, and deletes only
@@ -8,6 +8,7 @@
 package process
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,6 +28,7 @@ import (
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/internal/contain"
 	"github.com/forestall/forestall/drivers/internal/dispose"
+	"github.com/forestall/forestall/drivers/internal/engine"
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/host/procset"
 	"github.com/forestall/forestall/internal/net/proxyproto"
@@ -43,6 +45,12 @@ type Config struct {
 	Cgroup string
 	// CheckGuardian, if set, returns an error if the guardian does not know Cgroup.
 	CheckGuardian func() error
+	// CheckContainerGuardian, if set, returns an error if the guardian cannot fence a container.
+	CheckContainerGuardian func() error
+	// Engine is the command of Docker or Podman. Default: docker, or else podman, from PATH.
+	Engine []string
+	// DataDir is a directory above those of all resources. Containers need it.
+	DataDir string
 	// Check sends one HTTP request on a new connection and describes the response. It is
 	// used for the ready, drain and serve requests; see probes/http.Check.
 	Check func(ctx context.Context, address string, c forestall.HTTPCheck) (string, error)
@@ -55,13 +63,18 @@ type Config struct {
 // Driver implements drivers.Driver.
 type Driver struct {
 	cfg       Config
+	engine    *engine.Engine
 	watch     owned.Watch
 	servers   contain.Tracker
 	probeRuns sync.Map // resource directory to *probeRun
 }
 
-// New returns a process driver.
-func New(cfg Config) *Driver { return &Driver{cfg: cfg} }
+// New returns a process driver. It starts to remove the containers that ended while there was none.
+func New(cfg Config) *Driver {
+	d := &Driver{cfg: cfg, engine: &engine.Engine{Command: cfg.Engine, DataDir: cfg.DataDir}}
+	d.engine.Tidy()
+	return d
+}
 
 // Describe implements drivers.Driver.
 func (d *Driver) Describe() drivers.Description {
@@ -90,7 +103,11 @@ func (d *Driver) Check(spec forestall.GroupSpec) error {
 		return faults.Err()
 	}
 	vars := forestall.ProcessVariables()
-	if len(p.Command) == 0 || p.Command[0] == "" {
+	if p.Image != "" {
+		if _, err := d.engine.CommandLine(); err != nil {
+			faults.AddMissing("process.image", p.Image, "%v", err)
+		}
+	} else if len(p.Command) == 0 || p.Command[0] == "" {
 		faults.Add("process.command", "", "give the program and its arguments, as a list")
 	} else if c := p.Command[0]; strings.Contains(c, "/") && !filepath.IsAbs(c) && !strings.HasPrefix(c, "${") {
 		faults.Add("process.command[0]", c, "use an absolute path, or a name that is found in PATH")
@@ -110,7 +127,11 @@ func (d *Driver) Check(spec forestall.GroupSpec) error {
 			faults.Add("process.env."+k, "", "use a name without '=' that does not begin with FORESTALL_")
 		}
 	}
-	if _, err := accountOf(p.OSUser); err != nil {
+	_, err := accountOf(p.OSUser)
+	if p.Image != "" {
+		_, err = containerUser(p.OSUser)
+	}
+	if err != nil {
 		faults.AddMissing("process.os_user", p.OSUser, "use a user that exists on this node, and run the agent as root or as that user (%v)", err)
 	}
 	if p.Port < 0 || p.Port > 65535 {
@@ -140,10 +161,18 @@ func (d *Driver) Check(spec forestall.GroupSpec) error {
 // Provision implements drivers.Driver. A hot standby is started, with ${source} set,
 // and Provision waits for its readiness check and probes. A warm standby
 // is then frozen: it uses memory but no CPU, and catches up when activated.
-// A cold standby gets only a directory and a port.
+// A cold standby gets only a directory, a port and its image.
 func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 	if released(ref.Dir) {
 		return drivers.Result{}, ref.Wrap("provision", stateFile.CheckUnused(owned.PlaceOf(ref.Dir)))
+	}
+	if ref.Spec.RunsAlone() && ref.Tier != forestall.Cold {
+		return drivers.Result{}, ref.Wrap("provision", fmt.Errorf("%w: a %s standby would be a second writer", forestall.ErrRefused, ref.Tier))
+	}
+	if r, _ := stateFile.Read(owned.PlaceOf(ref.Dir)); ref.Spec.Process.Image != "" && !r.alive() { // a pull does not count as starting
+		if _, err := d.ensureImage(ctx, ref); err != nil {
+			return drivers.Result{}, ref.Wrap("provision", err)
+		}
 	}
 	if ref.Tier == forestall.Cold {
 		r, err := change(ctx, ref, func(r *record) (err error) {
@@ -222,7 +251,14 @@ func (d *Driver) checkReady(ctx context.Context, ref drivers.Ref, r record) (str
 		return "running as a worker without a port", nil
 	}
 	if c := ref.Spec.Process.Ready; c != nil {
-		return d.request(ctx, ref, r, *c)
+		message, err := d.request(ctx, ref, r, *c)
+		if err != nil {
+			err = cmp.Or(r.checkListening(), err)
+		}
+		return message, err
+	}
+	if err := r.checkListening(); err != nil {
+		return "", err
 	}
 	dialer := net.Dialer{Timeout: time.Second}
 	c, err := dialer.DialContext(ctx, "tcp", r.Address(ref.Host))
@@ -324,8 +360,11 @@ func (d *Driver) Drill(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("drill", err)
 	}
+	if ref.Spec.RunsAlone() { // a copy would be a second writer
+		return drivers.Result{Address: r.Address(ref.Host), Message: "the engine has the image; it was not started"}, ref.Wrap("drill", d.checkImage(ctx, ref))
+	}
 	if ref.Spec.IsWorker() { // a copy would take real jobs
-		return drivers.Result{Address: r.Address(ref.Host), Message: "the worker's program and user exist; it was not started"}, ref.Wrap("drill", d.checkLaunch(ref, 0))
+		return drivers.Result{Address: r.Address(ref.Host), Message: "the worker's program and user exist; it was not started"}, ref.Wrap("drill", d.checkLaunch(ctx, ref, 0))
 	}
 	spec := *ref.Spec.Process
 	spec.Port, spec.StopGrace = 0, min(spec.StopGrace, forestall.Duration(4*time.Second)) // it has no clients
@@ -352,7 +391,7 @@ func drillRef(ref drivers.Ref) drivers.Ref {
 }
 
 func (d *Driver) runDrill(ctx context.Context, ref, copyRef drivers.Ref, own record) (string, error) {
-	if ref.Spec.Process.OSUser != "" { // the copy is below this directory
+	if p := ref.Spec.Process; p.OSUser != "" && p.Image == "" { // the copy is below this directory
 		if err := os.Chmod(ref.Dir, 0o711); err != nil {
 			return "", err
 		}
@@ -367,6 +406,10 @@ func (d *Driver) runDrill(ctx context.Context, ref, copyRef drivers.Ref, own rec
 		}
 		if err := os.CopyFS(owned.PlaceOf(copyRef.Dir).Data(), os.DirFS(data)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return "", fmt.Errorf("copy the data directory: %w", err)
+		} else if err == nil && ref.Spec.Process.Image != "" {
+			if err := openToAll(owned.PlaceOf(copyRef.Dir).Data()); err != nil {
+				return "", err
+			}
 		}
 	}
 	ctx, cancel := limitStart(ctx, ref, true)
@@ -406,6 +449,7 @@ func (d *Driver) remove(ctx context.Context, ref drivers.Ref) (keptAt string, _ 
 		return "", err
 	}
 	d.watch.Reap(ref.Resource, r.mainProcess())
+	d.removeContainers(ctx, ref)
 	p := owned.PlaceOf(ref.Dir)
 	paths := []string{string(p.Drill()), p.Log(), p.At(lockFile)}
 	if r.OwnData {
@@ -423,7 +467,7 @@ func (d *Driver) remove(ctx context.Context, ref drivers.Ref) (keptAt string, _ 
 	d.probeRuns.Delete(ref.Dir)
 	d.servers.Forget(ref)
 	removeGroup(d.group(ref.Resource))
-	return keptAt, stateFile.Remove(p, paths...)
+	return keptAt, cmp.Or(engine.SlotOf(ref.Dir).Remove(), stateFile.Remove(p, paths...))
 }
 
 // Monitor implements drivers.Driver. An instance is ready if its readiness check
@@ -440,7 +484,9 @@ func (d *Driver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Observ
 		return o, ref.Wrap("monitor", err)
 	}
 	alive := r.alive()
-	if !alive {
+	if alive {
+		d.watchContainer(ref, r) // an earlier agent process may have started it
+	} else {
 		d.watch.Reap(ref.Resource, r.mainProcess())
 	}
 	o.PIDs, o.Running = len(pids), "yes"

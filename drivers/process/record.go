@@ -44,6 +44,8 @@ type record struct {
 	StartFilesUntil int64 `json:"start_files_until,omitempty"`
 	// OnVolume is true if the data directory was on its own volume at the last start.
 	OnVolume bool `json:"on_volume,omitempty"`
+	// Container is set if the main process is the first process of a container.
+	Container container `json:"container,omitzero"`
 	// LogStart holds the sizes of stdout and stderr before the last start.
 	LogStart [2]int64 `json:"log_start,omitzero"`
 }

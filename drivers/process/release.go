@@ -9,11 +9,14 @@ import (
 	"os"
 	"os/exec"
 	"slices"
+	"strings"
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/internal/engine"
 	"github.com/forestall/forestall/drivers/internal/standalone"
 	"github.com/forestall/forestall/drivers/owned"
+	"github.com/forestall/forestall/internal/file/durable"
 	"github.com/forestall/forestall/internal/host/procset"
 	"github.com/forestall/forestall/internal/spec/specref"
 )
@@ -48,6 +51,8 @@ func (d *Driver) Release(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 			err = standalone.WriteEnvironment(p.At(environmentFile), nil)
 		}
 		res.Message = fmt.Sprintf("standby at %s, data in %s; it has no unit, and does not start at boot", res.Address, p.Data())
+	} else if ref.Spec.Process.Image != "" {
+		res.Message, err = d.handOverContainer(ctx, ref, r)
 	} else {
 		res.Message, err = d.handOver(ctx, ref, r)
 	}
@@ -56,8 +61,9 @@ func (d *Driver) Release(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 	}
 	d.probeRuns.Delete(ref.Dir)
 	d.servers.Forget(ref)
+	d.engine.Unwatch(r.Container.ID)
 	removeGroup(d.group(ref.Resource))
-	return res, ref.Wrap("release", stateFile.Remove(p, p.At(lockFile)))
+	return res, ref.Wrap("release", cmp.Or(engine.SlotOf(ref.Dir).Remove(), stateFile.Remove(p, p.At(lockFile))))
 }
 
 func (d *Driver) handOver(ctx context.Context, ref drivers.Ref, r record) (string, error) {
@@ -90,7 +96,40 @@ func (d *Driver) handOver(ctx context.Context, ref drivers.Ref, r record) (strin
 	if n := spec.Limits.OpenFiles; n > 0 {
 		service.Settings = append(service.Settings, fmt.Sprintf("LimitNOFILE=%d", n))
 	}
-	note := ""
+	return install(ctx, service)
+}
+
+// handOverContainer installs a unit that waits for the running container, and then runs others like it.
+func (d *Driver) handOverContainer(ctx context.Context, ref drivers.Ref, r record) (string, error) {
+	p, name := owned.PlaceOf(ref.Dir), cmp.Or(r.Container.Name, engine.Name(string(ref.Resource), "unit"))
+	image, err := d.ensureImage(ctx, ref)
+	if err != nil {
+		return "", err
+	}
+	inner, _ := innerPort(ref.Spec, image, r.Port) // ensureImage has checked it
+	env, args, err := containerOptions(ctx, ref, image, r.Port, inner)
+	if err == nil {
+		err = durable.WriteFile(p.At(environmentFile), []byte(strings.Join(env, "\n")+"\n"), 0o600)
+	}
+	if err == nil && ref.LetGo != nil {
+		err = ref.LetGo(ctx)
+	}
+	program, engineErr := d.engine.CommandLine()
+	if err = cmp.Or(err, engineErr); err != nil {
+		return "", err
+	}
+	// All containers have the same name, so the engine never runs two.
+	script := fmt.Sprintf(`%[1]s wait "$0"; %[1]s rm --volumes "$0"; exec %[1]s run --rm --name "$0" "$@"`, standalone.ShellWords(program...))
+	return install(ctx, standalone.Service{
+		Ref: ref, Role: standalone.Active, Address: r.Address(ref.Host), Data: p.Data(), StopTimeout: ref.Spec.Process.StopGrace.D() + cleanUpWithin,
+		Command:  slices.Concat([]string{"/bin/sh", "-c", script, name, "--env-file", p.At(environmentFile)}, args),
+		Settings: []string{"ExecStop=-" + standalone.CommandLine(append(program, "stop", name)...)}, Attaches: r.alive(),
+	})
+}
+
+// install hands a service to systemd, together with its process.serve request.
+func install(ctx context.Context, service standalone.Service) (string, error) {
+	ref, spec, note := service.Ref, service.Ref.Spec.Process, ""
 	if spec.Serve != nil {
 		if line, err := serveCommand(ref, service.Address); err == nil && standalone.Obstacle(ref.Dir) == "" {
 			service.Settings = append(service.Settings, "ExecStartPost=-"+line, "TimeoutStartSec=infinity")

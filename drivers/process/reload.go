@@ -59,8 +59,17 @@ func launchConfigOf(ref drivers.Ref, port int) *launchConfig {
 	set("process.limits.disk", spec.Limits.Disk)
 	set("process.limits.open_files", spec.Limits.OpenFiles)
 	for _, name := range slices.Sorted(maps.Keys(spec.Env)) {
-		set("process.env."+name, spec.Env[name])
-		watch("process.env."+name, spec.Env[name])
+		if set("process.env."+name, spec.Env[name]); spec.Image == "" {
+			watch("process.env."+name, spec.Env[name])
+		}
+	}
+	if c := spec.Container; spec.Image != "" {
+		set("process.container", fmt.Sprintf("%d %q %q %q %v %v", c.Port, c.Entrypoint, c.Args, c.Volumes, c.HostNetwork, c.Privileged))
+		for _, text := range c.Volumes {
+			if v, err := forestall.ParseVolume(text); err == nil && v.ReadOnly {
+				watch("process.container.volumes", v.Source)
+			}
+		}
 	}
 	set("process.command", spec.Command)
 	for i, arg := range spec.Command {

@@ -95,6 +95,7 @@ func (d *Driver) staysUp(ctx context.Context, ref drivers.Ref, r record, period 
 func (d *Driver) failedStart(ctx context.Context, ref drivers.Ref, r record) error {
 	d.watch.Reap(ref.Resource, r.mainProcess())
 	err := d.target(ref).stop(ctx, 0)
+	d.engine.Await(ctx, r.Container.ID)
 	d.servers.StartFailed(ctx, d.instance(ref, r))
 	return errors.Join(fmt.Errorf("the process exited during startup%s", d.postMortem(ref, r)), err)
 }

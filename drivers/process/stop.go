@@ -1,6 +1,7 @@
 package process
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/drivers/internal/engine"
 	"github.com/forestall/forestall/drivers/internal/graceful"
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/host/procset"
@@ -53,7 +55,7 @@ func groupDir(root string, id forestall.ResourceID) string {
 // only after two consecutive scans have found none.
 func (t target) stop(ctx context.Context, grace time.Duration) error {
 	r, err := t.revokeStartToken(ctx)
-	if err != nil {
+	if err = errors.Join(err, engine.SlotOf(t.dir).Close()); err != nil {
 		return err
 	}
 	if grace > 0 {
@@ -101,7 +103,7 @@ func (t target) revokeStartToken(ctx context.Context) (record, error) {
 	return r, err
 }
 
-// terminate sends SIGTERM to the program, and waits for up to grace until all processes have
+// terminate sends SIGTERM or the image's stop signal to the program, and waits for up to grace until all processes have
 // exited. If the main process had already exited, it waits only for those that get the signal.
 func (t target) terminate(ctx context.Context, r record, grace time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, grace)
@@ -112,10 +114,13 @@ func (t target) terminate(ctx context.Context, r record, grace time.Duration) {
 	}
 	t.thaw(r)
 	tree, running := graceful.Observe(r.PID, all, r.Port), r.alive()
+	signal := cmp.Or(r.Container.StopSignal, unix.SIGTERM)
 	if running {
-		send(r.mainProcess(), unix.SIGTERM)
+		send(r.mainProcess(), signal)
 	}
-	tree.Relay(ctx)
+	if signal == unix.SIGTERM {
+		tree.Relay(ctx)
+	}
 	for running {
 		left, err := r.members(t.dir, t.cgroup)
 		if err != nil || len(left) == 0 || left[0].Ended(ctx) != nil {
@@ -127,6 +132,7 @@ func (t target) terminate(ctx context.Context, r record, grace time.Duration) {
 // kill sends SIGKILL to all current processes of the resource. It ignores an error from
 // cgroup.kill, because the signals have the same effect.
 func (t target) kill(r record) {
+	_ = engine.SlotOf(t.dir).Close() // stop repeats this, and reports the error
 	if t.cgroup != "" {
 		os.WriteFile(filepath.Join(t.cgroup, "cgroup.kill"), []byte("1"), 0)
 	}

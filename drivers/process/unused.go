@@ -3,10 +3,7 @@ package process
 import (
 	"context"
 	"io/fs"
-	"maps"
 	"path/filepath"
-	"slices"
-	"strings"
 	"syscall"
 
 	"github.com/forestall/forestall/drivers"
@@ -19,9 +16,7 @@ import (
 
 // startsFromNothing reports whether the instance has no files yet, and gets none from others during its start.
 func startsFromNothing(ref drivers.Ref) bool {
-	p := ref.Spec.Process
-	copies := slices.ContainsFunc(slices.AppendSeq(slices.Clone(p.Command), maps.Values(p.Env)), func(s string) bool { return strings.Contains(s, "${source}") })
-	return !copies && !ref.Spec.IsWorker() && dispose.IsEmpty(owned.PlaceOf(ref.Dir).Data())
+	return !ref.Spec.Process.Names("${source}") && !ref.Spec.IsWorker() && dispose.IsEmpty(owned.PlaceOf(ref.Dir).Data())
 }
 
 // noteStartFiles records the files of a standby that has just started. After an error, they are kept.

@@ -122,7 +122,10 @@ func (t *tx) checkSpec(spec forestall.GroupSpec) forestall.FieldErrors {
 			bad(fmt.Sprintf("standbys[%d].environment", i), string(rule.Environment), "use an existing environment"+t.suggestEnvironments())
 		}
 	}
-	if r, conflict := t.conflictingRelease(spec); conflict {
+	if r, conflict := t.conflictingRelease(spec); conflict && spec.Process.Image != "" {
+		bad("process.image", spec.Process.Image, fmt.Sprintf("use %s, which %s is running; to change the release, run: forestall rollout start %s --artifact %s",
+			spec.Process.WithRelease(r.Artifact).Image, r.ID, spec.ID, spec.Process.Image))
+	} else if conflict {
 		bad("process.artifact", spec.Process.Artifact, fmt.Sprintf("use %s, which %s is running; to change the release, run: forestall rollout start %s --artifact", r.Artifact, r.ID, spec.ID))
 	}
 	t.checkListeners(spec, bad)

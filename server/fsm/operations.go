@@ -655,8 +655,7 @@ func (t *tx) setRelease(g *forestall.Group, artifact string) {
 			t.putResource(r)
 		}
 	}
-	p.Artifact = artifact
-	g.Spec.Process, g.Index = &p, t.index
+	g.Spec.Process, g.Index = new(p.WithRelease(artifact)), t.index
 	outdateAttempts(g)
 }
 

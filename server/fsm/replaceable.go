@@ -1,10 +1,6 @@
 package fsm
 
 import (
-	"maps"
-	"slices"
-	"strings"
-
 	"github.com/forestall/forestall/api/forestall"
 )
 
@@ -12,7 +8,7 @@ import (
 // as good as a standby even after all others have failed.
 func FreshStart(s forestall.GroupSpec) bool {
 	if p := s.Process; p != nil {
-		return !slices.ContainsFunc(slices.AppendSeq(slices.Clone(p.Command), maps.Values(p.Env)), func(arg string) bool { return strings.Contains(arg, "${source}") })
+		return !p.Names("${source}")
 	}
 	return s.Libvirt != nil && s.Libvirt.Adopt == nil && s.WriterPolicy == forestall.Multi
 }

@@ -9,11 +9,11 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// workerTier returns the tier at which res becomes a standby again if it is a worker process,
-// and "" otherwise.
+// workerTier returns the tier at which res becomes a standby again if it is a worker process or a
+// container that runs alone, and "" otherwise.
 func (r run) workerTier(res forestall.Resource) forestall.Tier {
 	switch node, _ := r.s.Node(res.Node); {
-	case r.spec.Process == nil || !r.spec.IsWorker():
+	case r.spec.Process == nil || !r.spec.IsWorker() && !r.spec.RunsAlone():
 		return ""
 	case r.single():
 		return forestall.Cold

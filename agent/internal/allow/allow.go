@@ -22,6 +22,8 @@ import (
 // empty list nothing.
 type Lists struct {
 	Programs, Users, Files, Units, Listen, Connect []string
+	Images, Mounts                                 []string
+	Privileged                                     bool
 }
 
 // Policy holds the restrictions of one node. The zero value allows everything.
@@ -38,7 +40,10 @@ type Policy struct {
 }
 
 func (l Lists) list(kind string) []string {
-	return map[string][]string{specref.Program: l.Programs, specref.User: l.Users, specref.File: l.Files, specref.Unit: l.Units}[kind]
+	return map[string][]string{
+		specref.Program: l.Programs, specref.User: l.Users, specref.File: l.Files, specref.Unit: l.Units,
+		specref.Image: l.Images, specref.Mount: l.Mounts,
+	}[kind]
 }
 
 // Absent returns the keys of the lists that allow everything because they are not set.
@@ -53,13 +58,15 @@ func (l Lists) Absent() (keys []string) {
 
 // Check calls fault for each invalid entry.
 func (l Lists) Check(fault func(field, value, remedy string)) {
-	for _, kind := range []string{specref.Program, specref.User, specref.File, specref.Unit} {
+	for _, kind := range []string{specref.Program, specref.User, specref.File, specref.Unit, specref.Image, specref.Mount} {
 		for i, pattern := range l.list(kind) {
 			field := fmt.Sprintf("allow.%ss[%d]", kind, i)
 			if _, err := filepath.Match(pattern, ""); err != nil || pattern == "" {
 				fault(field, pattern, "use a name, or a pattern with *")
-			} else if (kind == specref.Program || kind == specref.File) && !filepath.IsAbs(pattern) {
+			} else if (kind == specref.Program || kind == specref.File || kind == specref.Mount) && !filepath.IsAbs(pattern) {
 				fault(field, pattern, "use the absolute path of a file or directory")
+			} else if kind == specref.Image && !isRepositoryPattern(pattern) {
+				fault(field, pattern, "begin with the registry and omit the tag, as in docker.io/library/nginx or registry.example.com/shop")
 			}
 		}
 	}
@@ -83,13 +90,13 @@ func (p Policy) Addresses() netallow.Policy {
 // Restricts reports whether the node sets workload_user or any allow list.
 func (p Policy) Restricts() bool {
 	return p.WorkloadUser != "" || p.Lists.Programs != nil || p.Lists.Users != nil || p.Lists.Files != nil || p.Lists.Units != nil ||
-		p.Lists.Listen != nil || p.Lists.Connect != nil
+		p.Lists.Listen != nil || p.Lists.Connect != nil || p.Lists.Images != nil || p.Lists.Mounts != nil
 }
 
 // Restrict applies workload_user to a spec, and resolves its secrets. If the spec names something that this node
 // forbids, it returns an error and a spec in which those fields are unusable.
 func (p Policy) Restrict(spec forestall.GroupSpec) (forestall.GroupSpec, error) {
-	if !p.Restricts() && p.Secrets == "" {
+	if !p.Restricts() && p.Secrets == "" && (spec.Process == nil || spec.Process.Image == "") {
 		return spec, nil
 	}
 	spec, p.group = specref.WithUser(p.Resolve(spec), p.WorkloadUser), spec.ID
@@ -170,6 +177,8 @@ func (p Policy) permit(ref specref.Ref) error {
 		return p.permitSecret(ref, owner)
 	}
 	switch {
+	case ref.Kind == specref.Image, ref.Kind == specref.Mount, ref.Kind == specref.Privileged:
+		return p.permitContainer(ref)
 	case !p.Restricts():
 	case ref.Kind == specref.Listen, ref.Kind == specref.Connect:
 		return p.permitAddress(ref)
@@ -183,7 +192,7 @@ func (p Policy) permit(ref specref.Ref) error {
 
 func remedy(ref specref.Ref) string {
 	add := fmt.Sprintf("add it to allow.%ss in that node's agent configuration", ref.Kind)
-	switch isPath := ref.Kind == specref.File || ref.Kind == specref.Program && strings.Contains(ref.Name, "/"); {
+	switch isPath := ref.Kind == specref.File || ref.Kind == specref.Mount || ref.Kind == specref.Program && strings.Contains(ref.Name, "/"); {
 	case isPath && !isFinalPath(ref.Name):
 		return fmt.Sprintf("use an absolute path, without .. or variables, that allow.%ss lists", ref.Kind)
 	case isPath && followLinks(ref.Name, maxLinks) != filepath.Clean(ref.Name):
@@ -229,7 +238,7 @@ func (p Policy) allows(kind, name string) bool {
 
 func isRoot(name string) bool {
 	u, err := user.Lookup(name)
-	return name == "root" || err == nil && u.Uid == "0"
+	return name == "root" || name != "" && strings.Trim(name, "0") == "" || err == nil && u.Uid == "0"
 }
 
 // holdsClusterKeys reports whether path is a private file in the TLS directory of an

@@ -16,7 +16,7 @@ func (p Policy) Resolve(spec forestall.GroupSpec) forestall.GroupSpec {
 
 // secretOwner reports whether a file is in the directory of the generated secrets, and returns its group.
 func (p Policy) secretOwner(ref specref.Ref) (_ forestall.GroupID, isSecret bool) {
-	if ref.Kind != specref.File || p.Secrets == "" || !filepath.IsAbs(ref.Name) {
+	if ref.Kind != specref.File && ref.Kind != specref.Mount || p.Secrets == "" || !filepath.IsAbs(ref.Name) {
 		return "", false
 	}
 	path, dir := filepath.Clean(ref.Name), string(p.Secrets)

@@ -39,6 +39,8 @@ type Service struct {
 	// Main is the main process, or zero if the server is stopped. Members lists all of its processes.
 	Main    procset.Proc
 	Members func() ([]procset.Proc, error)
+	// Attaches is set instead of Main if Command waits for a server that already runs, such as a container.
+	Attaches bool
 	// Unit is the unit that ran the server before its adoption. If it is empty or no longer
 	// installed, a unit is generated from the fields below.
 	Unit string
@@ -102,21 +104,24 @@ func HandOver(ctx context.Context, s Service) (string, error) {
 		}
 		return what + note, s.supervise(ctx, unit)
 	}
-	return what + "; it was stopped, and is being started", systemctl(ctx, "start", "--no-block", "--", unit)
+	if !s.Attaches {
+		what += "; it was stopped, and is being started"
+	}
+	return what, systemctl(ctx, "start", "--no-block", "--", unit)
 }
 
 func (s Service) manualStart() string {
 	if len(s.Command) == 0 {
 		return "start it as before its adoption"
 	}
-	line := "cd " + shellWords(s.Data) + " && "
+	line := "cd " + ShellWords(s.Data) + " && "
 	if s.EnvironmentFile != "" {
-		line += "set -a && . " + shellWords(s.EnvironmentFile) + " && "
+		line += "set -a && . " + ShellWords(s.EnvironmentFile) + " && "
 	}
 	if s.Account.SwitchTo {
-		line += shellWords("setpriv", "--init-groups", "--reuid", s.Account.Name, "--regid", fmt.Sprint(s.Account.GID)) + " "
+		line += ShellWords("setpriv", "--init-groups", "--reuid", s.Account.Name, "--regid", fmt.Sprint(s.Account.GID)) + " "
 	}
-	return "to start it: " + line + shellWords(s.Command...)
+	return "to start it: " + line + ShellWords(s.Command...)
 }
 
 // install writes the unit, or the drop-in that lets the operator's unit restart the server.

@@ -99,7 +99,8 @@ func CommandLine(args ...string) string {
 	return strings.Join(words, " ")
 }
 
-func shellWords(args ...string) string {
+// ShellWords quotes args for a shell.
+func ShellWords(args ...string) string {
 	words := make([]string, len(args))
 	for i, arg := range args {
 		if words[i] = arg; !plainWord.MatchString(arg) {

@@ -13,11 +13,12 @@ import (
 
 // The types of workload.
 const (
-	Postgres = "postgres"
-	MySQL    = "mysql" // or MariaDB
-	Redis    = "redis"
-	Unit     = "systemd"
-	Domain   = "libvirt"
+	Postgres  = "postgres"
+	MySQL     = "mysql" // or MariaDB
+	Redis     = "redis"
+	Unit      = "systemd"
+	Domain    = "libvirt"
+	Container = "container"
 )
 
 // The account with which a MySQL server is observed. The operator creates it.
@@ -50,8 +51,9 @@ type Finding struct {
 	Program string `json:"program,omitempty"`
 	DataDir string `json:"data_dir,omitempty"`
 	// Unusable is why the systemd driver would reject the unit.
-	Unusable string `json:"unusable,omitempty"`
-	Skipped  string `json:"skipped,omitempty"` // why it cannot be observed, with the remedy
+	Unusable  string          `json:"unusable,omitempty"`
+	Skipped   string          `json:"skipped,omitempty"`   // why it cannot be observed, with the remedy
+	Container *ContainerFacts `json:"container,omitempty"` // set for that type
 
 	// Node is set by the receiver of a report.
 	Node forestall.Node `json:"-"`
@@ -72,6 +74,9 @@ func (f Finding) Address() string {
 // Driver returns the driver that observes f. Databases and domains get the external driver, because
 // their own drivers change what they adopt and therefore adopt nothing under autonomy observe.
 func (f Finding) Driver() string {
+	if f.Container != nil {
+		return "process"
+	}
 	if f.Type == Unit && !f.IP.IsValid() && f.Unusable == "" {
 		return "systemd"
 	}
@@ -84,6 +89,9 @@ func Spec(id forestall.GroupID, members ...Finding) forestall.GroupSpec {
 	spec := forestall.GroupSpec{
 		Schema: forestall.SchemaGroup, ID: id, Driver: first.Driver(), Home: first.Node.Environment,
 		Policy: forestall.Policy{Autonomy: forestall.Observe},
+	}
+	if first.Container != nil {
+		return runContainers(spec, members)
 	}
 	switch first.Type {
 	case Postgres, Redis:

@@ -17,6 +17,9 @@ type Query struct {
 	Port   int    `json:"port,omitempty"` // its port, if the operator has selected one
 	// IssuedTLS, if set, asks only whether this spec can have issued certificates on the host.
 	IssuedTLS *forestall.GroupSpec `json:"issued_tls,omitempty"`
+	// Pull, if set, asks only for the image of this spec, which the host pulls.
+	Pull  *forestall.GroupSpec `json:"pull,omitempty"`
+	Image string               `json:"image,omitempty"` // the image for Inventory.Engine
 }
 
 // HangProbe returns the probe with which a web service is detected, and then checked. It must not request a page:
@@ -33,6 +36,10 @@ type Inventory struct {
 	Unit     UnitState `json:"unit,omitzero"`
 	// TLSObstacle is why the answer to Query.IssuedTLS is no.
 	TLSObstacle string `json:"tls_obstacle,omitempty"`
+	// Image is the answer to Query.Pull.
+	Image ImageState `json:"image,omitzero"`
+	// Engine is why the host cannot run Query.Image, or empty. Agents of earlier releases omit it.
+	Engine *string `json:"engine,omitempty"`
 }
 
 // UnitState describes a systemd service on one host.

@@ -9,6 +9,9 @@ import (
 
 // Notes returns what the operator must still check or supply for the group that Spec returns.
 func Notes(id forestall.GroupID, members ...Finding) (notes []string) {
+	if members[0].Container != nil {
+		return containerNotes(members[0])
+	}
 	add := func(format string, args ...any) {
 		if note := fmt.Sprintf(format, args...); !slices.Contains(notes, note) {
 			notes = append(notes, note)

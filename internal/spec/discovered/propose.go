@@ -3,6 +3,7 @@ package discovered
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"net"
 	"slices"
 	"strconv"
@@ -13,7 +14,7 @@ import (
 
 // Request describes the group that forestall create or forestall protect asks for. Zero values are chosen automatically.
 type Request struct {
-	Create       string // a type of database
+	Create       string // a type of database, or Service
 	Protect      string // a unit, or a type of database
 	ID           forestall.GroupID
 	Nodes        []forestall.NodeID // the primary's first
@@ -21,6 +22,9 @@ type Request struct {
 	Listen       string
 	WriterPolicy forestall.WriterPolicy
 	Port         int
+	// These apply to a Service.
+	Image, HealthPath string
+	Env               map[string]string
 }
 
 // Proposal is the response to a Request.
@@ -35,10 +39,15 @@ type Proposal struct {
 type Fleet struct {
 	Hosts []Host // all nodes, by name
 	Ports []int  // those that groups use or have reserved
+	// Pull has a node pull Request.Image.
+	Pull func(forestall.Node) (ImageState, error)
 }
 
 // Database returns the type of database that r is about, or "" for a service.
 func (r Request) Database() string {
+	if r.Create == Service {
+		return ""
+	}
 	name, _, _ := strings.Cut(strings.TrimSuffix(r.Protect, ".service"), "@")
 	if strings.HasPrefix(name, "postgresql-") && strings.Trim(name[len("postgresql-"):], "0123456789") == "" {
 		return Postgres
@@ -62,12 +71,16 @@ func (r Request) Validate() error {
 	}
 	service := r.Protect != "" && r.Database() == ""
 	bad((r.Create == "") == (r.Protect == ""), "create", r.Create, "set either create or protect")
-	bad(r.Create != "" && DefaultPort(r.Create) == 0, "create", r.Create, "use postgres, mysql or redis")
+	bad(r.Create != "" && r.Create != Service && DefaultPort(r.Create) == 0, "create", r.Create, "use postgres, mysql, redis or service")
+	_, badImage := forestall.ParseImage(r.Image)
+	bad(r.Create == Service && badImage != nil, "image", r.Image, fmt.Sprint(badImage))
+	bad(r.Create != Service && len(r.Image)+len(r.HealthPath)+len(r.Env) > 0, "create", r.Create, "use service with image, env and health_path")
+	bad(r.HealthPath != "" && r.HealthPath[0] != '/', "health_path", r.HealthPath, "begin with /")
 	bad((r.Create != "" || r.ID != "") && forestall.CheckName("id", string(r.ID)) != nil, "id", r.ID, "use up to 63 lowercase letters, digits, hyphens and dots, with a letter or digit at each end")
 	bad(r.Copies != 0 && (r.Copies < 2 || r.Copies > 9), "copies", r.Copies, "use 2 to 9; the primary counts as one")
 	bad(r.Copies != 0 && service, "copies", r.Copies, "omit this for a service, and list its nodes instead")
 	bad(r.Port < 0 || r.Port > 65535, "port", r.Port, "use 1 to 65535")
-	bad(r.WriterPolicy != "" && r.WriterPolicy != forestall.Single && (r.WriterPolicy != forestall.Multi || !service), "writer_policy", r.WriterPolicy, "use single or, for a service, multi")
+	bad(r.WriterPolicy != "" && r.WriterPolicy != forestall.Single && (r.WriterPolicy != forestall.Multi || r.Database() != ""), "writer_policy", r.WriterPolicy, "use single or, for a service, multi")
 	bad(len(slices.Compact(slices.Sorted(slices.Values(r.Nodes)))) < len(r.Nodes), "nodes", r.Nodes, "list each node once")
 	if service {
 		example := Spec("example", Finding{Type: Unit, Name: r.Protect, Port: 1, Node: forestall.Node{ID: "example", Environment: "example"}})
@@ -103,6 +116,8 @@ func Propose(r Request, f Fleet) (p Proposal, err error) {
 	}
 	unavailable := strings.Join(b.Notes, "\n")
 	switch {
+	case r.Create == Service:
+		err = b.newService()
 	case r.Create != "":
 		err = b.newDatabase()
 	case r.Database() != "":
@@ -226,9 +241,17 @@ func (r Request) Conflict(spec forestall.GroupSpec) string {
 	}
 	if can.Adopt != nil {
 		port = can.Adopt.Port
+	} else if spec.Process != nil {
+		port = spec.Process.Container.Port
 	}
 	switch {
-	case spec.Driver != cmp.Or(r.Database(), Unit):
+	case r.Create == Service && spec.Process != nil && spec.Process.Image != r.Image && spec.Process.Artifact != r.Image:
+		return "runs " + cmp.Or(spec.Process.Image, "a command") + ", which forestall rollout start replaces"
+	case r.Create == Service && spec.Process != nil && len(r.Env) > 0 && !maps.Equal(r.Env, spec.Process.Env):
+		return "has another process.env"
+	case r.HealthPath != "" && !slices.ContainsFunc(spec.Probes, func(p forestall.ProbeSpec) bool { return p.HTTP != nil && p.HTTP.Path == r.HealthPath }):
+		return "has no probe of " + r.HealthPath
+	case spec.Driver != cmp.Or(r.Database(), map[string]string{Service: "process"}[r.Create], Unit):
 		return "has driver " + spec.Driver
 	case spec.Systemd != nil && !slices.ContainsFunc(spec.Systemd.Units, func(u forestall.SystemdUnit) bool { return u.Service() == r.Service() }):
 		return "manages another unit"

@@ -32,6 +32,10 @@ const (
 	User    = "user"
 	Listen  = "listen"  // host:port
 	Connect = "connect" // host:port
+
+	Image      = "image" // a repository, with its registry
+	Mount      = "mount" // a path of the host
+	Privileged = "privileged"
 )
 
 // Redacted replaces values that may be secret.
@@ -107,7 +111,7 @@ func Refs(spec forestall.GroupSpec, self string) []Ref {
 	for _, v := range access.Values {
 		refs.scan(spec, v)
 	}
-	return append(refs, addressRefs(spec, access.Hosts)...)
+	return slices.Concat(refs, containerRefs(spec.Process), addressRefs(spec, access.Hosts))
 }
 
 // edit returns a deep copy of value whose tagged fields were passed to change.
@@ -128,8 +132,9 @@ func WithUser(spec forestall.GroupSpec, user string) forestall.GroupSpec {
 	if user == "" {
 		return spec
 	}
-	return edit(spec, func(_ string, tag reflect.StructTag, v reflect.Value) {
-		if tag.Get("names") == User+",default" && v.Len() == 0 {
+	return edit(spec, func(path string, tag reflect.StructTag, v reflect.Value) {
+		inContainer := path == "process.os_user" && spec.Process.Image != "" // it keeps its image's user
+		if tag.Get("names") == User+",default" && v.Len() == 0 && !inContainer {
 			v.SetString(user)
 		}
 	})
@@ -155,6 +160,9 @@ func Disable(spec forestall.GroupSpec, field string) forestall.GroupSpec {
 		if name, ok := strings.CutPrefix(field, fmt.Sprintf("probes[%d].options.", i)); ok {
 			p.Options[name] = unusable
 		}
+	}
+	if field == "process.image" || strings.HasPrefix(field, "process.container.") {
+		spec.Process.Image = unusable
 	}
 	if uri := uris(spec)[field]; uri != nil {
 		*uri = "qemu+unix:///system?socket=" + unusable

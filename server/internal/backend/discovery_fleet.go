@@ -79,13 +79,13 @@ func proposeGroups(s fsm.State, found []discovered.Finding) (workloads []foresta
 	return workloads
 }
 
-// mergeFindings groups the same unit on several hosts, and findings that are skipped alike. Databases
+// mergeFindings groups the same unit or container on several hosts, and findings that are skipped alike. Databases
 // and domains stay separate, because the same name does not imply the same data.
 func mergeFindings(found []discovered.Finding) (groups [][]discovered.Finding) {
 	open := map[[4]string]int{}
 	for _, f := range found {
-		key := [4]string{f.Type, f.Name, f.Driver(), f.Skipped}
-		if i, ok := open[key]; ok && (f.Skipped != "" || f.Type == discovered.Unit && len(groups[i]) < forestall.MaxInstances) {
+		key := [4]string{f.Type, f.Name, f.Driver() + fmt.Sprint(f.Container), f.Skipped}
+		if i, ok := open[key]; ok && (f.Skipped != "" || (f.Type == discovered.Unit || f.Container != nil) && len(groups[i]) < forestall.MaxInstances) {
 			groups[i] = append(groups[i], f)
 			continue
 		}
@@ -143,6 +143,10 @@ func indexManaged(s fsm.State) managedIndex {
 			for _, u := range spec.Systemd.Units {
 				index[location{node: u.Node, name: u.Service()}] = spec.ID
 			}
+		case spec.Process != nil && spec.Hosts != nil:
+			for _, node := range spec.Hosts.Names {
+				index[location{node: node, name: spec.Process.Image, port: discovered.Container}] = spec.ID
+			}
 		case spec.External != nil:
 			for _, m := range spec.Members() {
 				index[locate(m.Node, m.Host, m.Port)] = spec.ID
@@ -162,6 +166,11 @@ func (index managedIndex) reason(s fsm.State, f discovered.Finding) string {
 	for _, host := range hosts {
 		for _, port := range append([]int{f.Port}, f.Ports...) {
 			group = cmp.Or(group, index[locate(f.Node.ID, host, strconv.Itoa(port))])
+		}
+	}
+	if f.Container != nil {
+		if other := index[location{f.Node.ID, f.Container.Image, discovered.Container}]; strings.HasPrefix(string(other), groupStem(f.Name)) {
+			return fmt.Sprintf("group %s already replaces it", other)
 		}
 	}
 	switch {

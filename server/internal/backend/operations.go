@@ -49,6 +49,8 @@ func (b *Backend) startOperation(ctx context.Context, w rpc.Write, ask rpc.Ask) 
 	target := op.Progress
 	if retry && op.Rollout != nil {
 		ask.Kind, ask.Rollout = forestall.Rollout, op.Rollout
+	} else if ask.Rollout, err = b.pinRollout(ctx, s, g, ask.Rollout, w.ValidateOnly); err != nil {
+		return forestall.Operation{}, forestall.Decision{}, err
 	} else if target, err = b.resolveRollout(s, g, &ask, now); err != nil {
 		return forestall.Operation{}, forestall.Decision{}, b.raft.Refuse(ctx, w, err)
 	}

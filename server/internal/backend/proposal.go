@@ -88,11 +88,14 @@ func (b *Backend) ProposeGroup(ctx context.Context, r discovered.Request) (p dis
 	if g, exists := s.Group(r.ID); exists {
 		return b.existingGroup(ctx, s, g, r)
 	}
-	var q discovered.Query
-	if r.Database() == "" {
+	q := discovered.Query{Image: r.Image}
+	if r.Database() == "" && r.Protect != "" {
 		q.Unit, q.Port = r.Service(), r.Port
 	}
 	fleet := discovered.Fleet{Hosts: b.inventories(ctx, s, slices.Collect(s.Nodes()), q)}
+	fleet.Pull = func(node forestall.Node) (discovered.ImageState, error) {
+		return b.pull(ctx, s, []forestall.Node{node}, discovered.ImageQuery(r.Image), "image")
+	}
 	for g := range s.Groups() {
 		fleet.Ports = append(fleet.Ports, discovered.PortsOf(g.Spec, s.ResourcesOf(g.Spec.ID))...)
 	}

@@ -5,10 +5,8 @@ package keptfiles
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"path"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -91,7 +89,7 @@ func (s *Store) InPlace(state fsm.State, m forestall.Resource, reports facts.Rep
 	switch {
 	case g.Spec.Capabilities().FixedMembers, facts.WithoutFiles(&g.Spec, seen.DataEmpty), facts.MayDelete(state, m, reports, now):
 		return nil
-	case !reported && g.Spec.Process != nil && !namesData(g.Spec.Process): // nothing suggests that it has files
+	case !reported && g.Spec.Process != nil && !g.Spec.Process.Names("${data}"): // nothing suggests that it has files
 		return nil
 	case m.Phase == forestall.Retiring && m.Claim == "" && now.Sub(m.PhaseSince) > g.Spec.WithDefaults().Policy.DrainTimeout.D():
 		f.Reason, f.Command = "the agent has not set them aside yet; check that it is connected and upgraded", ""
@@ -115,12 +113,8 @@ func Warning(spec forestall.GroupSpec, members []forestall.Resource, reports fac
 		seen, _ := reports(m.ID)
 		return m.IsActive() && seen.Running == "yes" && !seen.DataEmpty
 	}
-	if facts.WithoutFiles(&spec, spec.Process != nil && !namesData(spec.Process) && !slices.ContainsFunc(members, hasFiles)) {
+	if facts.WithoutFiles(&spec, spec.Process != nil && !spec.Process.Names("${data}") && !slices.ContainsFunc(members, hasFiles)) {
 		return ""
 	}
 	return "the files of an instance are not copied, so a replacement starts without them, and they are kept on the former host; set scratch_data: true if they may be deleted"
-}
-
-func namesData(p *forestall.ProcessSpec) bool {
-	return slices.ContainsFunc(slices.AppendSeq(slices.Clone(p.Command), maps.Values(p.Env)), func(s string) bool { return strings.Contains(s, "${data}") })
 }

@@ -4,6 +4,7 @@ import { createContext, use, useState, type ReactNode } from "react";
 import { ApiError } from "../api/client";
 import { queryClient, useHasRole, type Role } from "../api/queries";
 import { Notice, useParam } from "../components/basics";
+import { PullProgress, useRetryWhilePulling } from "../components/Pulling";
 
 const Dialog = createContext({ name: "", close: () => {} });
 
@@ -82,6 +83,7 @@ export function Confirm({ run, disabled, withoutReason, children }: ConfirmProps
   // A retry after a lost response reuses the request ID, so the action runs only once.
   const [requestId, setRequestId] = useState(() => crypto.randomUUID());
   const mutation = useMutation({
+    ...useRetryWhilePulling(),
     mutationFn: () => run({ reason, request_id: requestId }),
     onSuccess: () => {
       close();
@@ -110,6 +112,7 @@ export function Confirm({ run, disabled, withoutReason, children }: ConfirmProps
             onChange={(event) => setReason(event.target.value)}
           />
         )}
+        <PullProgress of={mutation} />
         {mutation.error && <Notice tone="bad">{mutation.error.message}</Notice>}
         <Group justify="end">
           <Button variant="default" onClick={close}>

@@ -382,6 +382,7 @@ function AddStandby({ group }: Props) {
 }
 
 function Rollout({ group }: Props) {
+  const { image, artifact: current } = group.spec?.process ?? {};
   const [artifact, setArtifact] = useState("");
   const [steps, setSteps] = useState("1, 5, 25, 50, 100");
   const [soak, setSoak] = useState("60");
@@ -404,7 +405,9 @@ function Rollout({ group }: Props) {
     >
       <TextInput
         label="New release"
-        description={`Replaces process.artifact, which is ${group.spec?.process?.artifact ?? "not set"}.`}
+        description={
+          image ? `An image that replaces ${image}.` : `Replaces process.artifact, which is ${current ?? "not set"}.`
+        }
         required
         value={artifact}
         onChange={(event) => setArtifact(event.target.value)}

@@ -7,6 +7,7 @@ import { isMap, parseDocument, type Document } from "yaml";
 import { api, ApiError, call, hasStatus, type Message } from "../api/client";
 import { once, useHasRole } from "../api/queries";
 import { Hint, Loaded, Notice, Page, Panel, useParam } from "../components/basics";
+import { PullProgress, useRetryWhilePulling } from "../components/Pulling";
 import { DraftContext } from "./fields";
 import { GroupForm } from "./GroupForm";
 import { focusField, lineOf, selectLine } from "./locate";
@@ -80,6 +81,7 @@ function Editor({ id, initial }: { id?: string; initial: Stored }) {
     onError: () => scrollTo(0, 0),
   });
   const apply = useMutation({
+    ...useRetryWhilePulling(review.isSuccess),
     mutationFn: ({ spec, requestId }: { spec: Message<"GroupSpec">; requestId: string }) =>
       put(spec, { request_id: requestId }),
     onSuccess: (_, { spec }) => navigate(`/groups/${spec.id}`),
@@ -202,6 +204,7 @@ function Editor({ id, initial }: { id?: string; initial: Stored }) {
         {review.data && (
           <Stack>
             <Review before={base.yaml ?? ""} after={review.data.yaml} dryRun={review.data.dryRun} />
+            <PullProgress of={apply} />
             <Group justify="end">
               <Button variant="default" onClick={reset}>
                 Back

@@ -10,6 +10,7 @@ import { ExternalFields, SystemdFields } from "./MemberFields";
 import { LibvirtFields } from "./LibvirtFields";
 import { MetricsFields } from "./MetricsFields";
 import { MySQLFields } from "./MySQLFields";
+import { ProgramFields } from "./ProgramFields";
 import { RedisFields } from "./RedisFields";
 import { ReadFields } from "./ReadFields";
 import { RoutingFields } from "./RoutingFields";
@@ -28,12 +29,7 @@ const driverFields: Record<string, ReactNode> = {
   systemd: <SystemdFields />,
   process: (
     <>
-      <CommandField
-        field="process.command"
-        label="Command"
-        help="The program and each argument on its own line. ${address}, ${host}, ${port}, ${data} and ${artifact} are replaced."
-        placeholder={"/usr/local/bin/app\n--listen\n${address}"}
-      />
+      <ProgramFields />
       <EnvField
         field="process.env"
         label="Environment variables"
@@ -50,9 +46,8 @@ const driverFields: Record<string, ReactNode> = {
         <TextField field="instances" label="Instances" numeric placeholder={1} />
         <TextField field="max_instances" label="Scale up to" numeric help="Instances are added ahead of the load." />
         <TextField field="process.limits.memory" label="Memory limit" help="For example 512MiB." />
-        <TextField field="process.os_user" label="OS user" help="Default: the agent's workload user." />
+        <TextField field="process.os_user" label="OS user" help="Default: the agent's workload user, or the image's." />
         <TextField field="process.env_file" label="Secrets file" help="A file of NAME=VALUE lines on each node." />
-        <TextField field="process.artifact" label="Release" help="The value of ${artifact}. Rollouts need it." />
       </Row>
     </>
   ),

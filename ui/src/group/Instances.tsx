@@ -72,7 +72,7 @@ function Details({ resource: r }: { resource: Message<"Resource"> }) {
     <>
       {r.artifact && (
         <Text size="xs" c="dimmed" style={{ overflowWrap: "anywhere" }}>
-          Release {r.artifact}
+          Release {r.artifact.replace(/(@sha256:\w{12})\w{52}$/, "$1")}
         </Text>
       )}
       {r.restarts && <Text size="xs">Recent restarts: {r.restarts}</Text>}

@@ -11,7 +11,7 @@ import { DataTable } from "../components/DataTable";
 type Workload = Message<"Workload">;
 
 const purpose =
-  "Agents search their own hosts for PostgreSQL, MySQL, MariaDB and Redis servers, listening systemd units and libvirt domains. The search changes nothing.";
+  "Agents search their own hosts for PostgreSQL, MySQL, MariaDB and Redis servers, listening systemd units, containers and libvirt domains. The search changes nothing.";
 
 export function DiscoverButton({ primary }: { primary?: boolean }) {
   const [, navigate] = useLocation();

@@ -17,6 +17,9 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/forestall/forestall/api/client"
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/cmd/forestall/internal/format"
+	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/internal/spec/conf"
 )
 
@@ -158,10 +161,16 @@ func (env *Env) Connect() (*client.Client, error) {
 }
 
 // WithTimeout runs fn with the timeout of one API call.
+// While a node pulls an image for the call, it shows the progress and repeats fn.
 func (env *Env) WithTimeout(ctx context.Context, fn func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, env.Timeout)
-	defer cancel()
-	return fn(ctx)
+	for began := time.Now(); ; {
+		limited, cancel := context.WithTimeout(ctx, env.Timeout)
+		err := fn(limited)
+		if cancel(); !errors.Is(err, forestall.ErrPulling) || env.WaitLimit > 0 && time.Since(began) > env.WaitLimit || !backoff.Sleep(ctx, 200*time.Millisecond) {
+			return err
+		}
+		fmt.Fprintln(env.Err, format.EscapeControls(err.Error(), ""))
+	}
 }
 
 // Confirm asks the user to confirm a disruptive or destructive action. Without a terminal, it

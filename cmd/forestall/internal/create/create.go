@@ -31,7 +31,7 @@ const sharedHelp = "The command waits until the group is protected, and prints h
 
 // Command returns the "forestall create" command.
 func Command(env *cli.Env) *cobra.Command {
-	return cli.Parent("create", "Create a protected database", "  forestall create postgres orders",
+	return cli.Parent("create", "Create a protected database or service", "  forestall create postgres orders", serviceCommand(env),
 		databaseCommand(env, "postgres", "PostgreSQL", "orders"), databaseCommand(env, "mysql", "MySQL or MariaDB", "shop"), databaseCommand(env, "redis", "Redis or Valkey", "cache"))
 }
 
@@ -234,7 +234,7 @@ func (j *job) await(ctx context.Context, c *client.Client, id string) (g *forest
 		case err != nil || missing != "":
 			advanced = time.Now()
 			return missing, err
-		case p.GetState() == string(forestall.Protected) && g.GetSpec().GetSystemd() != nil:
+		case p.GetState() == string(forestall.Protected) && g.GetSpec().GetKind() == string(forestall.Service):
 			return "", nil
 		case p.GetState() == string(forestall.Protected):
 			return unusablePassword(ctx, c, id)

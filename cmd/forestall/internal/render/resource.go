@@ -25,7 +25,7 @@ func Resources(w io.Writer, all []*forestallpb.Resource) {
 	for _, r := range all {
 		row := []string{r.GetId(), r.GetState(), roleText(r), r.GetHealth(), r.GetPhase(), r.GetEnvironment(), r.GetNode(), r.GetAddress()}
 		if hasReleases {
-			row = append(row, r.GetArtifact())
+			row = append(row, shortRelease(r.GetArtifact()))
 		}
 		rows = append(rows, append(row, r.GetReason()))
 	}
@@ -40,7 +40,7 @@ func BriefResources(w io.Writer, all []*forestallpb.Resource) {
 	for _, r := range all {
 		row := []string{r.GetId(), r.GetState(), roleText(r), r.GetEnvironment(), r.GetNode(), r.GetAddress()}
 		if hasReleases {
-			row = append(row, r.GetArtifact())
+			row = append(row, shortRelease(r.GetArtifact()))
 		}
 		note := notableReason(r)
 		hasReasons = hasReasons || note != ""
@@ -140,4 +140,12 @@ func byteSize(bytes int64) string {
 		return fmt.Sprintf("%.1f KiB", float64(bytes)/(1<<10))
 	}
 	return fmt.Sprintf("%d B", bytes)
+}
+
+// shortRelease abbreviates the digest of an image, as the engines do.
+func shortRelease(artifact string) string {
+	if name, digest, found := strings.Cut(artifact, "@sha256:"); found && len(digest) == 64 {
+		return name + "@sha256:" + digest[:12]
+	}
+	return artifact
 }

@@ -50,7 +50,7 @@ func startCommand(env *cli.Env) *cobra.Command {
 	c := &cobra.Command{Use: "start GROUP", Short: "Start a rollout and follow it; Ctrl-C leaves it running", Args: cobra.ExactArgs(1)}
 	c.Example = "  forestall rollout start shop --artifact /opt/shop/1.4 --steps 1,5,25,50,100 --approve 25"
 	f := c.Flags()
-	f.StringVar(&spec.Artifact, "artifact", "", "release to deploy; replaces ${artifact} in process.command")
+	f.StringVar(&spec.Artifact, "artifact", "", "release to deploy: an image, or the value of ${artifact} in process.command")
 	f.Int32SliceVar(&steps, "steps", []int32{1, 5, 25, 50, 100}, "`PERCENTAGES` of the old instance's traffic to shift at each step, increasing to 100")
 	f.DurationVar(&soak, "soak", time.Minute, "minimum duration of each step; an inconclusive step lasts up to twice this, plus one minute")
 	f.DurationVar(&mirror, "mirror", 0, "how long to mirror read requests to the new release before the first step; requires listen.protocol http")
@@ -153,7 +153,9 @@ func drawRollout(w io.Writer, r *forestallpb.GetOperationResponse, g *forestallp
 	case o.GetState() != string(forestall.Succeeded):
 	case p != nil:
 		fmt.Fprint(w, "\n", format.If(!p.GetUndo(), "to roll back: forestall rollout undo "+o.GetGroup()+"\n"))
-		if artifact := p.GetTo().GetArtifact(); artifact != p.GetFrom().GetArtifact() {
+		if image := g.GetSpec().GetProcess().GetImage(); image != "" && p.GetTo().GetArtifact() != p.GetFrom().GetArtifact() {
+			fmt.Fprintf(w, "now set process.image: %s in the group spec\n", image)
+		} else if artifact := p.GetTo().GetArtifact(); artifact != p.GetFrom().GetArtifact() {
 			fmt.Fprintf(w, "now set process.artifact: %s in the group spec\n", artifact)
 		}
 	case m != "":

@@ -262,7 +262,7 @@ func (c *Totals) GroupSnapshot(g forestall.Group, more ...forestall.EnvironmentI
 		in.Status.ForLoad = in.Spec.Instances - spec.Instances
 	}
 	in.Status.EarlyDefaults, in.Status.RestartsCrashes = g.KeepsEarlyDefaults(), g.RestartsCrashes()
-	in.Status.FreshStart, in.Status.Worker = fsm.FreshStart(g.Spec), g.Spec.IsWorker()
+	in.Status.FreshStart, in.Status.Worker, in.Status.RunsAlone = fsm.FreshStart(g.Spec), g.Spec.IsWorker(), g.Spec.RunsAlone()
 	in.Status.PrimaryOutdated = facts.RecordOf(c.State, g).PrimaryOutdated
 	if g.Recovery != nil {
 		in.Status.Recovery = g.Recovery.Cause

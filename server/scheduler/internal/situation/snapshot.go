@@ -193,7 +193,8 @@ type Status struct {
 	// NeedsRescue is fsm.State.NeedsRescue. It is set only for an operator's request.
 	NeedsRescue bool `json:"needs_rescue,omitempty"`
 
-	Worker bool `json:"worker,omitempty"` // see forestall.GroupSpec.IsWorker
+	Worker    bool `json:"worker,omitempty"`     // see forestall.GroupSpec.IsWorker
+	RunsAlone bool `json:"runs_alone,omitempty"` // see forestall.GroupSpec.RunsAlone
 
 	// PrimaryOutdated is that of facts.Record.
 	PrimaryOutdated bool `json:"primary_outdated,omitempty"`
