@@ -29,7 +29,7 @@ GENERATED := api/forestallpb/*.pb.go api/forestallpb/*.pb.gw.go api/openapi/open
 SUMS      := sha256sum api/proto/forestall/v1/*.proto server/fsm/wire/*.proto buf*.yaml tools/go.sum tools/package-lock.json tools/protoc-gen-openapi/*.go $(GENERATED) | LC_ALL=C sort -k 2
 
 LONG  := deps build race fuzz bitrot mutants sim sim-availability sim-fleets sim-harm storm replay upgrade-test clients smoke test-web test-field jepsen
-LONG  += test-stalls test-partial-faults test-existing test-podman test-programs test-vm test-signals test-remedies test-sentinel test-redis test-backup test-takeover test-precursors test-prediction test-scaling demo-scaling test-cost test-packages test-monitoring test-security sim-servers sim-federation jepsen-federation
+LONG  += test-stalls test-partial-faults test-existing test-podman test-containers test-programs test-vm test-signals test-remedies test-sentinel test-redis test-backup test-takeover test-precursors test-prediction test-scaling demo-scaling test-cost test-packages test-monitoring test-security sim-servers sim-federation jepsen-federation
 
 .PHONY: check-long race fuzz-short wire-corpus upgrade-test jepsen jepsen-short sim sim-tell help help-all deps bench-deps build fuzz generate generate-check smoke clients demo demo-db bench-failover
 .DEFAULT_GOAL := help
@@ -244,7 +244,7 @@ smoke: test/smoke/testdata/grpc-js/node_modules/.stamp ## Run the built programs
 
 # Each run prints its SEED, which repeats the same faults. NEMESIS is a comma-separated
 # list of faults; see `bin/forestall-jepsen -h`. tools/make/mysql.mk describes DATABASE.
-jepsen: bin/ahead
+jepsen: bin/ahead jepsen-containers
 jepsen jepsen-short: DATABASE ?= postgres
 jepsen jepsen-short: build deps-database
 	@$(if $(filter true,$(BACKUPS)),tools/apt-get.sh pgbackrest:pgbackrest)

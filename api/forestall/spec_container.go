@@ -77,6 +77,15 @@ func (i Image) String() string {
 	return i.Repository + ":" + cmp.Or(i.Tag, "latest")
 }
 
+// Release returns the artifact that new instances keep until a rollout replaces them. It is empty for a
+// single writer's image, which changes at a restart instead.
+func (s GroupSpec) Release() string {
+	if s.Process == nil || s.Process.Image != "" && s.WriterPolicy != Multi {
+		return ""
+	}
+	return s.Process.Artifact
+}
+
 // WithRelease returns p with another artifact. The image's name follows it.
 func (p ProcessSpec) WithRelease(artifact string) ProcessSpec {
 	if p.Artifact = artifact; p.Image != "" {

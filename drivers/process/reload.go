@@ -64,6 +64,7 @@ func launchConfigOf(ref drivers.Ref, port int) *launchConfig {
 		}
 	}
 	if c := spec.Container; spec.Image != "" {
+		set("process.image", spec.Artifact)
 		set("process.container", fmt.Sprintf("%d %q %q %q %v %v", c.Port, c.Entrypoint, c.Args, c.Volumes, c.HostNetwork, c.Privileged))
 		for _, text := range c.Volumes {
 			if v, err := forestall.ParseVolume(text); err == nil && v.ReadOnly {
@@ -94,6 +95,11 @@ func (d *Driver) Reload(ctx context.Context, ref drivers.Ref) ([]forestall.Pendi
 	}
 	if _, err := readEnvFile(ref.Spec.Process.EnvFile); err != nil {
 		return nil, ref.Wrap("reload", err)
+	}
+	if ref.Restarting && ref.Spec.Process.Image != "" { // clients must not wait for a pull
+		if _, err := d.ensureImage(ctx, ref); err != nil {
+			return nil, ref.Wrap("reload", err)
+		}
 	}
 	was, now := r.Launched, launchConfigOf(ref, r.Port)
 	if was == nil { // an earlier release started it, so the current spec is the best guess

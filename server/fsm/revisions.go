@@ -12,7 +12,7 @@ func StableVersion(g forestall.Group) forestall.Version {
 	if g.Spec.Process == nil {
 		return forestall.Version{}
 	}
-	return forestall.Version{Artifact: g.Spec.Process.Artifact, Revision: g.Revisions.Stable}
+	return forestall.Version{Artifact: g.Spec.Release(), Revision: g.Revisions.Stable}
 }
 
 // RestartVersion returns the version that a restart of g rolls out: the pending revision, or a new one.

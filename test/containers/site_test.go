@@ -161,10 +161,11 @@ func startSite(t *testing.T, engine, agentConfig string) *site {
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Log(s.try("group", "describe", "web"))
-			t.Log(s.try("events", "--group", "web"))
+			events, _ := s.try("events", "--group", "web")
+			t.Log(events[max(0, len(events)-3000):])
 			for name := range s.nodes {
 				log := s.cluster.Agents[name].Output()
-				t.Logf("%s:\n%s", name, log[max(0, len(log)-2500):])
+				t.Logf("%s:\n%s", name, log[max(0, len(log)-1000):])
 			}
 		}
 	})

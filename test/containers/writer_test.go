@@ -34,10 +34,19 @@ var faults = map[string]func(s *site, n, other *node, moved func()){
 		s.run("group", "switchover", "web", "--yes")
 		moved()
 	},
-	"rollout": func(s *site, _, _ *node, moved func()) {
-		image := s.registry.push("writer", fmt.Sprint(len(s.writers())+1), script(fmt.Sprint(writer, " # ", len(s.writers()))))
-		s.run("rollout", "start", "web", "--artifact", image, "--steps", "100", "--soak", "1s", "--yes")
+	"new image": func(s *site, n, _ *node, moved func()) {
+		release := fmt.Sprint("release", len(s.writers()))
+		s.run(s.applying(s.writerSpec(release, release+"=1; "+writer))...)
+		s.run("group", "restart", "web", "--yes")
+		if moved(); len(n.running("/busybox sh -c "+release)) == 0 {
+			s.t.Error("the new image does not run")
+		}
+	},
+	"new image that does not start": func(s *site, _, _ *node, moved func()) {
+		s.run(s.applying(s.writerSpec("broken", "exit 3"))...)
+		s.rejects("running again with its previous configuration", "group", "restart", "web", "--yes")
 		moved()
+		s.run(s.applying(s.writerSpec("first", writer))...)
 	},
 	"cut off with a restart policy and a frozen, then restarted daemon": func(_ *site, n, _ *node, moved func()) {
 		if n.engine == "docker" {
@@ -81,6 +90,11 @@ var faults = map[string]func(s *site, n, other *node, moved func()){
 	},
 }
 
+func (s *site) writerSpec(tag, text string) string {
+	return fmt.Sprintf("process: {image: %q, stop_grace: 1s, container: {volumes: [\"%s:/shared\"]}}\n", s.registry.push("writer", tag, script(text)), s.shared) +
+		routed + coldStandby + "policy: {autonomy: auto, prediction: off, hold_down: 10s, cool_down: 10s, on_failure: {restarts: 10}}\n"
+}
+
 func (s *site) agentProgram() string { return s.cluster.Bin + "/forestall-agent -config" }
 
 // writers returns the containers in the order in which they wrote. One that appears twice has overlapped with another.
@@ -93,11 +107,7 @@ func TestSingleWriterContainerHasNoSecondWriter(t *testing.T) {
 	t.Parallel()
 	forEachEngine(t, func(t *testing.T, engine string) {
 		s := startSite(t, engine, "")
-		s.run(s.applying(fmt.Sprintf(`process: {image: %q, stop_grace: 1s, container: {volumes: ["%s:/shared"]}}
-listen: {address: "127.0.0.1:8080", nodes: [router]}
-standbys: [{environment: west, when: {always: true}}]
-policy: {autonomy: auto, prediction: off, hold_down: 10s, cool_down: 10s, on_failure: {restarts: 10}}
-`, s.registry.push("writer", "1", script(writer)), s.shared))...)
+		s.run(s.applying(s.writerSpec("first", writer))...)
 		names := slices.Repeat(slices.Sorted(maps.Keys(faults)), *rounds)
 		rand.New(rand.NewPCG(*seed, 0)).Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
 		for _, name := range names {

@@ -67,7 +67,7 @@ func startSite(t *testing.T) site {
 	dir := testdir.New(t, "programs")
 	s := site{host: systemd.Start(t, systemd.Options{Share: []string{dir, built, testdata}, Copy: java})}
 	s.net = network.Namespace(s.host.PID)
-	s.host.Run(testdata+"/setup.sh", testdata, built)
+	s.host.Run(testdata+"/setup.sh", testdata)
 	s.Cluster, err = localcluster.Up(t.Context(), localcluster.Config{
 		Bin: built, Dir: dir, Servers: 1,
 		Agents: map[string]string{"a": "east", "b": "east", "router": "west"},

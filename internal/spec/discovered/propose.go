@@ -246,7 +246,7 @@ func (r Request) Conflict(spec forestall.GroupSpec) string {
 	}
 	switch {
 	case r.Create == Service && spec.Process != nil && spec.Process.Image != r.Image && spec.Process.Artifact != r.Image:
-		return "runs " + cmp.Or(spec.Process.Image, "a command") + ", which forestall rollout start replaces"
+		return "runs " + cmp.Or(spec.Process.Image, "a command")
 	case r.Create == Service && spec.Process != nil && len(r.Env) > 0 && !maps.Equal(r.Env, spec.Process.Env):
 		return "has another process.env"
 	case r.HealthPath != "" && !slices.ContainsFunc(spec.Probes, func(p forestall.ProbeSpec) bool { return p.HTTP != nil && p.HTTP.Path == r.HealthPath }):

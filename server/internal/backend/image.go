@@ -52,7 +52,7 @@ func (b *Backend) pin(ctx context.Context, s fsm.State, spec forestall.GroupSpec
 
 // pinRollout gives the image of a new rollout its digest. A dry run pulls nothing.
 func (b *Backend) pinRollout(ctx context.Context, s fsm.State, g forestall.Group, r *forestall.RolloutSpec, dryRun bool) (_ *forestall.RolloutSpec, err error) {
-	if r == nil || g.Spec.Process == nil || g.Spec.Process.Image == "" || r.Validate() != nil {
+	if r == nil || g.Spec.Release() == "" || g.Spec.Process.Image == "" || r.Validate() != nil {
 		return r, nil
 	}
 	if _, err := forestall.ParseImage(r.Artifact); err != nil {

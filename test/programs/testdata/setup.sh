@@ -34,5 +34,3 @@ sleep 0.2
 printf 'Content-Type: text/plain\r\nContent-Length: 2\r\nConnection: close\r\n\r\nok'
 END
 tar -C /image -c . | podman import --change 'ENTRYPOINT ["/entrypoint.sh"]' - localhost/web
-tar -C "$2" -c shop | podman import --change 'ENTRYPOINT ["/shop"]' - localhost/shop:1.3
-podman tag localhost/shop:1.3 localhost/shop:1.4

@@ -22,7 +22,7 @@ import (
 func (d description) drawSummary(w io.Writer) {
 	g := d.group
 	facts := append(d.faultFacts(),
-		"group", g.GetSpec().GetId(), "state", groupState(g), "instances", instanceSummary(g),
+		"group", g.GetSpec().GetId(), "state", groupState(g), "instances", instanceSummary(g), "image", g.GetSpec().GetProcess().GetImage(),
 		"probes", probeSummary(g, d.probes), "clients", render.ClientTraffic(d.history),
 		"load", g.GetLoad().GetSummary(), "scaling", g.GetLoad().GetScaling())
 	facts = append(facts, d.protectionFacts()...)

@@ -252,7 +252,7 @@ func (c *Totals) GroupSnapshot(g forestall.Group, more ...forestall.EnvironmentI
 		Budgets: c.budgets, Remedies: g.Remedies,
 	}
 	if g.Spec.Process != nil {
-		in.Status.Artifact, in.Status.Revision, in.Status.Pending = g.Spec.Process.Artifact, g.Revisions.Stable, policy.PendingVersion(c.State, g)
+		in.Status.Artifact, in.Status.Revision, in.Status.Pending = g.Spec.Release(), g.Revisions.Stable, policy.PendingVersion(c.State, g)
 		_, assumed := c.State.Assumed(g.Spec.ID)
 		in.Status.RollsOut = !assumed && c.State.Has(fsm.GroupRollouts) && g.Spec.RollsOutChanges()
 		in.Status.Adjusts = in.Status.RollsOut && c.State.Has(fsm.DeclaredInstances)
