@@ -16,6 +16,7 @@ var processDriver = driverEntry{
 	validate:     GroupSpec.validateProcess,
 	defaultProbe: tcpProbe,
 	access:       GroupSpec.processAccess,
+	unrestricted: []string{"container.port", "container.args", "container.volumes"}, // specref lists the volumes with the image
 	features: []feature{
 		{4, servers, "process.artifact", func(s GroupSpec) bool { return s.Process.Artifact != "" }},
 		{5, servers, "process.os_user, process.log_max_size and process.env_file", func(s GroupSpec) bool {
@@ -72,9 +73,9 @@ type ProcessSpec struct {
 	// Serve is a request that tells a standby to become active.
 	Serve *HTTPCheck `json:"serve,omitempty"`
 	// OSUser is the operating system user that runs the command, with that user's
-	// groups. The agent must run as root to switch users. Default: the agent's
-	// workload_user, or else the agent's own user. A container defaults to its image's user,
-	// and also accepts a numeric ID.
+	// groups. The agent must run as root to switch users. A container also accepts a numeric
+	// ID, and otherwise keeps its image's user. Default: the agent's
+	// workload_user, or else the agent's own user.
 	OSUser string `json:"os_user,omitempty" names:"user,default"`
 	// LogMaxSize is the size at which the instance's stdout and stderr files are
 	// rotated. Two rotated files of each are kept. Default: 16MiB.
@@ -194,10 +195,8 @@ func (s GroupSpec) For(r Resource) GroupSpec {
 
 func (s GroupSpec) processAccess(self string, a *NodeAccess) {
 	p := s.Process
-	if p.Image == "" { // a container's variables name its own files
-		a.add(RestrictedValue{Field: "process.env", Syntax: "environment", Settings: p.Env})
-	}
-	if p.Image == "" && p.EnvFile != "" {
+	a.add(RestrictedValue{Field: "process.env", Syntax: "environment", Settings: p.Env})
+	if p.EnvFile != "" {
 		a.add(RestrictedValue{Field: "process.env_file", Syntax: "environment-file", Text: p.EnvFile})
 	}
 	a.listen("process.port", self, p.Port)

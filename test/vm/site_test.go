@@ -112,6 +112,7 @@ func newSite(t *testing.T) *site {
 	s.must(exec.Command("ip", "neigh", "flush", "all").Run()) // an earlier test's guests had the same addresses
 	s.Cluster, err = localcluster.Up(t.Context(), localcluster.Config{
 		Bin: bin, Dir: state, Agents: map[string]string{"h1": "east", "h2": "west"},
+		More: map[string]string{"h1": "container_engine: [\"off\"]\n"}, // discover must not call this machine's engine
 		On: func(name string) localcluster.Host { return hosts[name] },
 	})
 	t.Cleanup(s.stop)

@@ -109,7 +109,9 @@ func Refs(spec forestall.GroupSpec, self string) []Ref {
 		}
 	}
 	for _, v := range access.Values {
-		refs.scan(spec, v)
+		if !strings.HasPrefix(v.Field, "process.env") || spec.Process.Image == "" { // a container's variables name its own files
+			refs.scan(spec, v)
+		}
 	}
 	return slices.Concat(refs, containerRefs(spec.Process), addressRefs(spec, access.Hosts))
 }

@@ -24,9 +24,19 @@ export function ProgramFields() {
       />
       {image ? (
         <>
-          <TextField field="process.container.port" label="Container port" numeric help="Default: the one that the image exposes." />
+          <TextField
+            field="process.container.port"
+            label="Container port"
+            numeric
+            help="Default: the one that the image exposes."
+          />
           <TextField field="process.container.entrypoint" label="Entrypoint" help="Default: the image's." />
-          <LinesField field="process.container.args" label="Arguments" rows={2} help="One per line. Default: the image's." />
+          <LinesField
+            field="process.container.args"
+            label="Arguments"
+            rows={2}
+            help="One per line. Default: the image's."
+          />
           <LinesField
             field="process.container.volumes"
             label="Volumes"
