@@ -369,7 +369,9 @@ func (d *Driver) Drill(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 	spec := *ref.Spec.Process
 	spec.Port, spec.StopGrace = 0, min(spec.StopGrace, forestall.Duration(4*time.Second)) // it has no clients
 	copyRef := drillRef(ref)
-	copyRef.Spec.Process = &spec
+	if copyRef.Spec.Process = &spec; spec.Image != "" {
+		copyRef.Spec.Metrics.Port = 0 // the instance has published it
+	}
 	if _, err := d.remove(ctx, copyRef); err != nil { // clean up after an interrupted drill
 		return drivers.Result{}, ref.Wrap("drill", err)
 	}

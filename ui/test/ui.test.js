@@ -66,6 +66,29 @@ test("web UI against a real cluster", async (t) => {
 
   await step("the form describes a synchronous MySQL group", () => reviewMySQLGroup({ ...ui, page }));
 
+  await step("the form describes an image, and shows the progress of its pull", async () => {
+    await button("New group").click();
+    await field("Name").fill("boxed");
+    await field("Home environment").selectOption("east");
+    await field("Container image").fill("localhost/boxed:1");
+    await field("Container port").fill("8000");
+    await field("Volumes").fill("${data}:/data");
+    await inspect("editor-image");
+    await button("Review changes").click();
+    await see(/\+\s+port: 8000/, dialog());
+    // This cluster has no engine, so the test responds for the server.
+    let calls = 0;
+    const pulling = (route) =>
+      route.fulfill({ status: 400, json: { message: `layer ${++calls}`, details: [{ reason: "PULLING" }] } });
+    await page.route("**/v1/groups/boxed", (route) =>
+      route.request().method() === "PUT" ? pulling(route) : route.fallback(),
+    );
+    await button("Apply", dialog()).click();
+    await see(/layer [2-9]/, dialog());
+    await button("Back", dialog()).click();
+    await link("Discard").click();
+  });
+
   await step("a group is created by form, with errors at the field", async () => {
     await button("New group").click();
     await field("Name").fill("shop");
