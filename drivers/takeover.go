@@ -10,7 +10,7 @@ import (
 //
 // CheckTakeover uses the code with which a real move checks its prerequisites. It runs every
 // few seconds and concurrently with the resource's tasks, so it must be cheap and change
-// nothing, except that it may start to pull a missing image. The spec has passed CheckFor. ref.Role selects the question:
+// nothing, except that it may pull an image or test the container engine in the background. The spec has passed CheckFor. ref.Role selects the question:
 //
 //   - forestall.RoleStandby: could this node's standby ref.Resource be activated from ref.Tier?
 //   - forestall.RoleNone: could this node receive the VM ref.VM.Definition or, if that is empty,

@@ -115,8 +115,8 @@ func ParseVolume(text string) (Volume, error) {
 	v := Volume{Source: path.Clean(parts[0]), Target: path.Clean(parts[1]), ReadOnly: parts[2] == "ro"}
 	below, own := v.InData()
 	switch {
-	case !own && !path.IsAbs(v.Source):
-		return v, errors.New("begin with ${data} or an absolute path; for a named volume, use the Mountpoint that docker volume inspect shows")
+	case !own && !path.IsAbs(v.Source), strings.Contains(v.Source, "/volumes/") && strings.Contains(v.Source+"/", "/_data/"):
+		return v, errors.New("use ${data} or an absolute path outside the engine's volumes, which it could prune; copy a named volume to such a path")
 	case !path.IsAbs(v.Target) || v.Target == "/":
 		return v, errors.New("use an absolute path other than / as the target")
 	case strings.ContainsAny(below+v.Target, "$,\"\n\r\x00") || slices.Contains(strings.Split(parts[0], "/"), ".."):
@@ -167,6 +167,8 @@ func (p ProcessSpec) validateContainer(f *fieldChecker) {
 	for _, name := range slices.Sorted(maps.Keys(p.Env)) {
 		if noData("process.env."+name, p.Env[name]); !variableName().MatchString(name) {
 			f.add("process.env", name, "use names of letters, digits, underscores, dots and hyphens")
+		} else if strings.ContainsAny(p.Env[name], "\r\n") {
+			f.add("process.env", name, "use a value of one line, or mount it as a file; the engines' env files cannot hold a line break")
 		}
 	}
 	targets := map[string]bool{}

@@ -138,6 +138,9 @@ func (s GroupSpec) WithDefaults() GroupSpec {
 	s.Probes = probes
 	if s.Listen != nil {
 		l := *s.Listen
+		if s.RunsAlone() { // each move stops one container before it starts the next
+			setDefault(&l.HoldFor, Duration(10*time.Second))
+		}
 		setDefault(&l.HoldFor, Duration(2*time.Second))
 		setDefault(&l.HoldMax, 1024)
 		s.Listen = &l

@@ -26,7 +26,7 @@ type ListenSpec struct {
 	// confined, those in the group's environments.
 	Nodes []NodeID `json:"nodes,omitempty"`
 	// HoldFor is how long a connection or request is queued while no endpoint is
-	// available. Default: 2s.
+	// available. A single writer's image with cold standbys gets 10s instead. Default: 2s.
 	HoldFor Duration `json:"hold_for,omitempty"`
 	// HoldMax is the maximum number of queued connections per router. Default: 1024.
 	HoldMax int `json:"hold_max,omitempty"`

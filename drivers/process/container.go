@@ -44,7 +44,10 @@ func (d *Driver) launchContainer(ctx context.Context, ref drivers.Ref, r record)
 	if c.Port, err = innerPort(ref.Spec, image, r.Port); err != nil {
 		return err
 	}
-	env, args, err := containerOptions(ctx, ref, image, r.Port, c.Port)
+	if err := d.prepareData(ctx, ref, image); err != nil {
+		return err
+	}
+	env, args, err := containerOptions(ctx, ref, image.ID, r.Port, c.Port)
 	if err != nil {
 		return err
 	}
@@ -65,7 +68,7 @@ func (d *Driver) launchContainer(ctx context.Context, ref drivers.Ref, r record)
 	}
 	removeGroup(d.group(ref.Resource)) // that of an earlier command would be frozen instead of the container
 	var first procset.Proc
-	c.ID, first, err = d.engine.Start(ctx, engine.Launch{Dir: ref.Dir, Name: c.Name, Token: r.Launch, Env: append(env, p.Marker()), Args: args})
+	c.ID, first, err = d.engine.Start(ctx, engine.Launch{Dir: ref.Dir, Name: c.Name, Token: r.Launch, Env: append(env, p.Marker()), Args: append([]string{"--pull=never"}, args...)})
 	if err != nil {
 		return err
 	}

@@ -1,16 +1,13 @@
 package process
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
 	"net"
 	"net/netip"
 	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -19,7 +16,6 @@ import (
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/internal/engine"
 	"github.com/forestall/forestall/drivers/owned"
-	"github.com/forestall/forestall/internal/host/procset"
 )
 
 // innerPort returns the container's port that is published at the instance's port, or 0 if none is.
@@ -40,14 +36,14 @@ func innerPort(spec forestall.GroupSpec, image engine.Image, port int) (int, err
 }
 
 // containerOptions returns the environment of the instance's container, and its options, image and
-// arguments for create or run. It creates the mounted directories below ${data}.
-func containerOptions(ctx context.Context, ref drivers.Ref, image engine.Image, port, inner int) (env, args []string, err error) {
+// arguments for create or run.
+func containerOptions(ctx context.Context, ref drivers.Ref, image string, port, inner int) (env, args []string, err error) {
 	spec, c, vars := ref.Spec.Process, ref.Spec.Process.Container, variables(ref, port)
 	add := func(option, format string, values ...any) {
 		args = append(args, option+"="+fmt.Sprintf(format, values...))
 	}
 	// The agent keeps the output, so the engine needs only a buffer. The group's probes replace the image's check.
-	args = []string{"--pull=never", "--no-healthcheck", "--log-driver=json-file", "--log-opt=max-size=8m", "--log-opt=max-file=2"}
+	args = []string{"--no-healthcheck", "--log-driver=json-file", "--log-opt=max-size=64m", "--log-opt=max-file=2"}
 	add("--stop-timeout", "%.0f", max(spec.StopGrace.D().Seconds(), 1))
 	if c.HostNetwork {
 		args = append(args, "--network=host", "--cap-drop=NET_RAW") // it could otherwise read the node's traffic
@@ -90,21 +86,11 @@ func containerOptions(ctx context.Context, ref drivers.Ref, image engine.Image, 
 	if inner != 0 {
 		vars["port"], vars["address"] = strconv.Itoa(inner), owned.Address("0.0.0.0", inner)
 	}
-	mounts, err := mountOptions(ref)
-	if err != nil {
-		return nil, nil, err
-	}
 	if env, err = specEnvironment(ref, vars); err != nil {
 		return nil, nil, err
 	}
-	env = slices.DeleteFunc(env, func(pair string) bool { // an env file cannot hold a line break
-		if strings.ContainsAny(pair, "\r\n") {
-			add("--env", "%s", pair)
-		}
-		return strings.ContainsAny(pair, "\r\n")
-	})
 	own, err := vars.ExpandAll(c.Args)
-	return env, slices.Concat(args, mounts, []string{image.ID}, own), err
+	return env, slices.Concat(args, mountOptions(ref), []string{image}, own), err
 }
 
 // containerUser returns the value of --user. A name is one of the node's, so that mounted files match.
@@ -123,75 +109,4 @@ func hasMemoryController() bool {
 	unified, _ := os.ReadFile("/sys/fs/cgroup/cgroup.controllers") // missing with cgroup v1
 	_, err := os.Stat("/sys/fs/cgroup/memory/memory.limit_in_bytes")
 	return err == nil || slices.Contains(strings.Fields(string(unified)), "memory")
-}
-
-func mountOptions(ref drivers.Ref) (options []string, _ error) {
-	p := owned.PlaceOf(ref.Dir)
-	// The image's user is unknown, so the mounted directories are open to all. This one shields them.
-	if err := errors.Join(os.MkdirAll(p.Data(), 0o700), os.Chmod(p.String(), 0o700)); err != nil {
-		return nil, err
-	}
-	for _, text := range ref.Spec.Process.Container.Volumes {
-		v, err := forestall.ParseVolume(text)
-		if below, own := v.InData(); err == nil && own {
-			v.Source, err = dataVolume(procset.Resolved(p.Data()), below)
-		}
-		if err != nil {
-			return nil, fmt.Errorf("process.container.volumes: %w", err)
-		}
-		option := "--mount=type=bind,source=" + v.Source + ",target=" + v.Target
-		if v.ReadOnly {
-			option += ",readonly"
-		}
-		options = append(options, option)
-	}
-	return options, nil
-}
-
-// dataVolume creates a directory below data. An earlier container may have replaced it with a link to one of the node's.
-func dataVolume(data, below string) (string, error) {
-	root, err := os.OpenRoot(data)
-	if err != nil {
-		return "", err
-	}
-	defer root.Close()
-	path := filepath.Join(data, below)
-	if err := root.MkdirAll(below, 0o755); err != nil || procset.Resolved(path) != path {
-		return "", errors.Join(fmt.Errorf("%s must be a directory, and not a link", path), err)
-	}
-	if entries, err := fs.ReadDir(root.FS(), below); err != nil || slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return !e.IsDir() }) {
-		return path, err // the application has chosen the permissions
-	}
-	return path, root.Chmod(below, 0o777)
-}
-
-// openToAll lets any user of a container change a drill's copy of the data.
-func openToAll(data string) error {
-	return filepath.WalkDir(data, func(path string, e fs.DirEntry, err error) error {
-		if err != nil || e.Type()&fs.ModeSymlink != 0 {
-			return err
-		}
-		return os.Chmod(path, 0o777)
-	})
-}
-
-// checkMounts returns an error if a path of the node is missing, or if the image's data would be lost.
-func checkMounts(spec forestall.GroupSpec, image engine.Image) (missing error) {
-	var targets []string
-	for _, text := range spec.Process.Container.Volumes {
-		v, err := forestall.ParseVolume(text)
-		if path, own := v.InData(); err == nil && !own {
-			_, err = os.Stat(path)
-		}
-		if targets = append(targets, v.Target); err != nil {
-			missing = cmp.Or(missing, fmt.Errorf("process.container.volumes: %w; create it on this node", err))
-		}
-	}
-	for _, dir := range image.Volumes() {
-		if !spec.ScratchData && !slices.Contains(targets, filepath.Clean(dir)) {
-			return fmt.Errorf("process.container.volumes: the image keeps data in %s, which would be deleted with each container; "+
-				"add ${data}/%s:%[1]s, or set scratch_data: true", dir, filepath.Base(dir))
-		}
-	}
-	return missing
 }

@@ -3,6 +3,8 @@ package process
 import (
 	"cmp"
 	"context"
+	"fmt"
+	"maps"
 	"path"
 	"slices"
 	"strconv"
@@ -52,10 +54,26 @@ func describeContainer(c engine.Container, image engine.Image) discovered.Findin
 		}
 	}
 	for _, m := range c.Mounts {
+		if m.Name != "" { // the engine could prune it, unaware of a bind mount
+			source := fmt.Sprintf("/srv/%s/%s", f.Name, path.Base(m.Destination))
+			facts.Copies, m.Source = append(facts.Copies, m.Source+" to "+source), source
+		}
 		if m.Source != "" {
 			facts.Volumes = append(facts.Volumes, m.Source+":"+m.Destination+map[bool]string{false: ":ro"}[m.RW])
 		}
 	}
+	for setting, differs := range map[string]bool{
+		"entrypoint":         c.Config.Entrypoint != nil && strings.Trim(fmt.Sprint(c.Config.Entrypoint), "[]") != strings.Join(image.Config.Entrypoint, " "),
+		"working directory":  cmp.Or(c.Config.WorkingDir, "/") != cmp.Or(image.Config.WorkingDir, "/"),
+		"added capabilities": len(c.HostConfig.CapAdd) > 0, "devices": len(c.HostConfig.Devices) > 0,
+		"UDP ports": slices.ContainsFunc(slices.Collect(maps.Keys(c.NetworkSettings.Ports)), func(name string) bool { return strings.HasSuffix(name, "/udp") }),
+	} {
+		if differs {
+			facts.Omitted = append(facts.Omitted, setting)
+		}
+	}
+	slices.Sort(facts.Omitted)
+	slices.Sort(facts.Copies)
 	slices.Sort(facts.Env)
 	slices.Sort(facts.Volumes)
 	inner := map[int]int{} // by port of the host

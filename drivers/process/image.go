@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime"
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
@@ -32,6 +33,9 @@ func imageOf(spec *forestall.ProcessSpec) (forestall.Image, error) {
 
 // checkFit returns an error if the spec cannot run the image on this node.
 func checkFit(spec forestall.GroupSpec, image engine.Image) error {
+	if a := image.Architecture; a != "" && a != runtime.GOARCH && a+runtime.GOARCH != "386amd64" {
+		return fmt.Errorf("process.image: it was built for %s, but this node is %s; build it for that, or exclude the node with hosts", a, runtime.GOARCH)
+	}
 	_, portErr := innerPort(spec, image, 0)
 	_, signalErr := image.StopSignal()
 	return cmp.Or(portErr, signalErr, checkMounts(spec, image))
@@ -52,24 +56,37 @@ func (d *Driver) ensureImage(ctx context.Context, ref drivers.Ref) (engine.Image
 
 // checkImage returns an error if a container could not start without the registry. It pulls a missing
 // image in the background. A node without an instance may still be pulling it.
-func (d *Driver) checkImage(ctx context.Context, ref drivers.Ref) error {
+func (d *Driver) checkImage(ctx context.Context, ref drivers.Ref) (problem, warning error) {
 	name, err := imageOf(ref.Spec.Process)
+	if err == nil {
+		_, err = readEnvFile(ref.Spec.Process.EnvFile)
+	}
+	if err != nil {
+		return err, nil
+	}
+	switch image, err := d.engine.Find(ctx, name); {
+	case err == nil:
+		problem, warning = d.engine.Health(image)
+		return cmp.Or(checkFit(ref.Spec, image), problem), warning
+	case !errors.Is(err, engine.ErrNoImage):
+		return err, nil
+	}
+	if err := d.engine.Prefetch(name); err != nil {
+		return fmt.Errorf("the image is missing: %w", err), nil
+	} else if ref.Role == forestall.RoleNone {
+		return nil, nil
+	}
+	return errors.New("the image is missing, and is being pulled"), nil
+}
+
+// rehearse is the drill of an image that must not run.
+func (d *Driver) rehearse(ctx context.Context, ref drivers.Ref) error {
+	image, err := d.ensureImage(ctx, ref)
 	if err != nil {
 		return err
 	}
-	if _, err := readEnvFile(ref.Spec.Process.EnvFile); err != nil {
-		return err
-	}
-	image, err := d.engine.Find(ctx, name)
-	if !errors.Is(err, engine.ErrNoImage) {
-		return cmp.Or(err, checkFit(ref.Spec, image))
-	}
-	if err := d.engine.Prefetch(name); err != nil {
-		return fmt.Errorf("the image is missing: %w", err)
-	} else if ref.Role == forestall.RoleNone {
-		return nil
-	}
-	return errors.New("the image is missing, and is being pulled")
+	_, err = readEnvFile(ref.Spec.Process.EnvFile)
+	return cmp.Or(err, d.engine.Rehearse(ctx, image, nil))
 }
 
 // ResolveImage pulls the image that spec names, and returns its digest. While the pull continues, it
@@ -87,8 +104,10 @@ func (d *Driver) ResolveImage(ctx context.Context, spec forestall.GroupSpec) (st
 		return state, err
 	}
 	if _, fromRegistry := image.Pin(name); missing || fromRegistry && name.Digest == "" { // a tag may have moved
-		if err = d.engine.Pull(brief, name, resolvePatience); err == nil {
+		var pulled string
+		if pulled, err = d.engine.Pull(brief, name, resolvePatience); err == nil {
 			image, err = d.engine.Find(ctx, name)
+			image.Digest = cmp.Or(pulled, image.Digest) // several indexes can contain the same image
 		}
 	}
 	if err == nil {

@@ -360,11 +360,11 @@ func (d *Driver) Drill(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("drill", err)
 	}
-	if ref.Spec.RunsAlone() { // a copy would be a second writer
-		return drivers.Result{Address: r.Address(ref.Host), Message: "the engine has the image; it was not started"}, ref.Wrap("drill", d.checkImage(ctx, ref))
+	if ref.Spec.RunsAlone() || ref.Spec.IsWorker() && ref.Spec.Process.Image != "" { // a copy would do real work
+		return drivers.Result{Address: r.Address(ref.Host), Message: "the engine can start a container of the image; its program was not run"}, ref.Wrap("drill", d.rehearse(ctx, ref))
 	}
 	if ref.Spec.IsWorker() { // a copy would take real jobs
-		return drivers.Result{Address: r.Address(ref.Host), Message: "the worker's program and user exist; it was not started"}, ref.Wrap("drill", d.checkLaunch(ctx, ref, 0))
+		return drivers.Result{Address: r.Address(ref.Host), Message: "the worker's program and user exist; it was not started"}, ref.Wrap("drill", d.checkLaunch(ref, 0))
 	}
 	spec := *ref.Spec.Process
 	spec.Port, spec.StopGrace = 0, min(spec.StopGrace, forestall.Duration(4*time.Second)) // it has no clients

@@ -103,11 +103,18 @@ func (d *Driver) handOver(ctx context.Context, ref drivers.Ref, r record) (strin
 func (d *Driver) handOverContainer(ctx context.Context, ref drivers.Ref, r record) (string, error) {
 	p, name := owned.PlaceOf(ref.Dir), cmp.Or(r.Container.Name, engine.Name(string(ref.Resource), "unit"))
 	image, err := d.ensureImage(ctx, ref)
+	if err == nil && !r.alive() {
+		err = d.prepareData(ctx, ref, image)
+	}
 	if err != nil {
 		return "", err
 	}
 	inner, _ := innerPort(ref.Spec, image, r.Port) // ensureImage has checked it
-	env, args, err := containerOptions(ctx, ref, image, r.Port, inner)
+	pullable, _ := imageOf(ref.Spec.Process)
+	if _, fromRegistry := image.Pin(pullable); fromRegistry { // the unit pulls it again after a prune
+		image.ID = pullable.String()
+	}
+	env, args, err := containerOptions(ctx, ref, image.ID, r.Port, inner)
 	if err == nil {
 		err = durable.WriteFile(p.At(environmentFile), []byte(strings.Join(env, "\n")+"\n"), 0o600)
 	}

@@ -113,8 +113,12 @@ func (t target) terminate(ctx context.Context, r record, grace time.Duration) {
 		return
 	}
 	t.thaw(r)
-	tree, running := graceful.Observe(r.PID, all, r.Port), r.alive()
-	signal := cmp.Or(r.Container.StopSignal, unix.SIGTERM)
+	signal, running := cmp.Or(r.Container.StopSignal, unix.SIGTERM), r.alive()
+	if r.Container.ID != "" && signal == unix.SIGTERM && !graceful.Expects(r.mainProcess()) {
+		// The signal would end any other process, but the kernel drops it for a container's first one.
+		all, running = slices.DeleteFunc(all, func(p procset.Proc) bool { return p.PID == r.PID }), false
+	}
+	tree := graceful.Observe(r.PID, all, r.Port)
 	if running {
 		send(r.mainProcess(), signal)
 	}

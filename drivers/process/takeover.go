@@ -22,12 +22,19 @@ import (
 // CheckTakeover implements drivers.TakeoverChecker.
 func (d *Driver) CheckTakeover(ctx context.Context, ref drivers.Ref) forestall.TakeoverFindings {
 	result := prereq.Result{Blocker: prereq.Writable(ref.Dir), Warning: checkArtifact(ref.Spec.Process)}
+	checkLaunch := func(port int) (err error) {
+		if ref.Spec.Process.Image == "" {
+			return d.checkLaunch(ref, port)
+		}
+		err, result.Warning = d.checkImage(ctx, ref)
+		return err
+	}
 	if ref.Role == forestall.RoleNone {
-		result.Start = cmp.Or(d.checkLaunch(ctx, ref, 0), prereq.Port(ref.Host, ref.Spec.Process.Port))
+		result.Start = cmp.Or(checkLaunch(0), prereq.Port(ref.Host, ref.Spec.Process.Port))
 		return result.Findings()
 	}
 	r, _, err := stateFile.Observe(ref)
-	result.Blocker, result.Start = cmp.Or(err, result.Blocker), d.checkLaunch(ctx, ref, r.Port)
+	result.Blocker, result.Start = cmp.Or(err, result.Blocker), checkLaunch(r.Port)
 	if result.Running = r.alive(); !result.Running && result.Start == nil {
 		result.Start = d.checkPort(ref, r)
 	}
@@ -51,11 +58,8 @@ func (d *Driver) checkPort(ref drivers.Ref, r record) error {
 var perInstance = regexp.MustCompile(`\$\{(resource|data|port|metrics_port|address|source)\}`)
 
 // checkLaunch returns an error if launch would fail.
-func (d *Driver) checkLaunch(ctx context.Context, ref drivers.Ref, port int) error {
+func (d *Driver) checkLaunch(ref drivers.Ref, port int) error {
 	spec := ref.Spec.Process
-	if spec.Image != "" {
-		return d.checkImage(ctx, ref)
-	}
 	args, env, account, err := invocation(ref, port)
 	if err != nil {
 		return err

@@ -178,10 +178,10 @@ func TestCreateDiscoverAndRelease(t *testing.T) {
 		config["StopSignal"] = "SIGQUIT"
 		image, east := s.registry.push("web", "1", config), s.nodes["east"]
 
-		east.cli("run", "--detach", "--name", "mine", "--publish", "8000:80", "--env", "WORD=secret", image)
+		east.cli("run", "--detach", "--name", "mine", "--publish", "8000:80", "--env", "WORD=secret", "--volume", "orders:/orders", "--workdir", "/dev", image)
 		east.cli("create", "--name", "stopped", image)
 		out := s.run("discover")
-		for _, want := range []string{image, "port: 80", "WORD", "0.0.0.0:8000"} {
+		for _, want := range []string{image, "port: 80", "WORD", "0.0.0.0:8000", "/srv/mine/orders:/orders", "lacks its working directory."} {
 			if !strings.Contains(out, want) || strings.Contains(out, "WORD=secret") {
 				t.Errorf("discover lacks %q, or shows a value: %s", want, out)
 			}
@@ -226,5 +226,9 @@ func TestCreateDiscoverAndRelease(t *testing.T) {
 		if got := east.containers(); !slices.Contains(got, "mine") || !slices.Contains(got, "stopped") {
 			t.Errorf("a container of the user is gone: %v", got)
 		}
+		node.Run("systemctl", "stop", "process-"+r.GetId())
+		node.cli("system", "prune", "--all", "--force")
+		node.Run("systemctl", "start", "process-"+r.GetId())
+		until(t, "the released container serves after a prune", served)
 	})
 }

@@ -7,6 +7,7 @@ import (
 	"bytes"
 	"crypto/sha256"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -70,7 +71,7 @@ func (r *registry) send(method, url, kind string, body []byte) http.Header {
 // object is a JSON object, such as an image's configuration.
 type object = map[string]any
 
-// layer holds BusyBox and the example shop.
+// layer holds BusyBox, the example shop and a page.
 var layer = sync.OnceValues(func() ([]byte, error) {
 	var b bytes.Buffer
 	w := tar.NewWriter(&b)
@@ -86,7 +87,10 @@ var layer = sync.OnceValues(func() ([]byte, error) {
 			return nil, err
 		}
 	}
-	err := w.Close()
+	const seed = "from the image"
+	err := w.WriteHeader(&tar.Header{Name: "seeded/index.html", Mode: 0o644, Size: int64(len(seed))})
+	_, writeErr := w.Write([]byte(seed))
+	err = errors.Join(err, writeErr, w.Close())
 	return b.Bytes(), err
 })
 

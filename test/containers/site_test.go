@@ -32,7 +32,7 @@ var engines = map[string][]string{
 	"podman": {"/usr/bin/podman"},
 }
 
-var patience = flag.Duration("patience", 150*time.Second, "longest wait for a condition")
+var patience = flag.Duration("patience", 3*time.Minute, "longest wait for a condition")
 
 //go:embed engine.sh
 var engineScript string
@@ -62,9 +62,14 @@ type node struct {
 // cli runs the node's engine.
 func (n *node) cli(args ...string) string { return n.Run(append(engines[n.engine], args...)...) }
 
-// containers lists the names of all containers, including stopped ones.
+// containers lists the names of all containers, including stopped ones. It waits for the end of a rehearsal.
 func (n *node) containers() []string {
-	return strings.Fields(n.cli("ps", "--all", "--format", "{{.Names}}"))
+	for tries := 0; ; tries++ {
+		if out := n.cli("ps", "--all", "--format", "{{.Names}}"); !strings.Contains(out, "rehearsal") || tries == 50 {
+			return strings.Fields(out)
+		}
+		time.Sleep(200 * time.Millisecond)
+	}
 }
 
 // running returns the processes whose command line begins with text.

@@ -14,11 +14,14 @@ import (
 	"github.com/forestall/forestall/internal/host/procset"
 )
 
-// The labels of an instance's container. Copies inherit labels, so its name must match too.
+// The labels of an instance's container.
 const (
 	dirLabel   = "forestall.dir"
 	tokenLabel = "forestall.start"
 )
+
+// gateTarget is where a container mounts its gate.
+const gateTarget = "/dev/.forestall"
 
 const (
 	// createWithin allows for storage drivers that copy the whole image.
@@ -35,44 +38,53 @@ type Container struct {
 		Running, OOMKilled bool
 	}
 	Config struct {
-		Image, User string
-		Labels      map[string]string
-		Env, Cmd    []string
+		Image, User, WorkingDir string
+		Entrypoint              any // Podman 4 reports a string
+		Labels                  map[string]string
+		Env, Cmd                []string
 	}
 	HostConfig struct {
 		NetworkMode string
 		Privileged  bool
 		Memory      int64
+		CapAdd      []string
+		Devices     []struct{}
 	}
-	Mounts []struct {
-		Source, Destination string
-		RW                  bool
-	}
+	Mounts          []Mount
 	NetworkSettings struct {
 		Ports map[string][]struct{ HostPort string }
 	}
 }
 
-// Managed reports whether an agent has created c.
-func (c Container) Managed() bool {
-	token := c.Config.Labels[tokenLabel]
-	return token != "" && strings.HasSuffix(c.Name, nameSuffix(token))
+// Mount is a volume or a bind mount of a container.
+type Mount struct {
+	Name, Source, Destination string // only a volume has a name
+	RW                        bool
 }
 
-func nameSuffix(token string) string { return fmt.Sprintf("-%.6s", strings.ToLower(token)) }
+// Managed reports whether an agent has created c. Labels do not suffice, because a committed image inherits them.
+func (c Container) Managed() bool {
+	gate := SlotOf(c.Config.Labels[dirLabel]).gate(c.Config.Labels[tokenLabel])
+	return slices.ContainsFunc(c.Mounts, func(m Mount) bool { return m.Source == gate })
+}
 
 // Name returns the name of the container for one start of a resource.
 func Name(resource, token string) string {
-	return "forestall-" + strings.ReplaceAll(resource, "+", "-") + nameSuffix(token)
+	return fmt.Sprintf("forestall-%s-%.6s", strings.ReplaceAll(resource, "+", "-"), strings.ToLower(token))
 }
 
 // List describes the containers that ps lists with these options.
 func (e *Engine) List(ctx context.Context, options ...string) ([]Container, error) {
-	ids, err := e.run(ctx, queryWithin, "", append([]string{"ps", "--quiet", "--no-trunc"}, options...)...)
-	if err != nil {
-		return nil, err
+	for attempt := 1; ; attempt++ {
+		ids, err := e.run(ctx, queryWithin, "", append([]string{"ps", "--quiet", "--no-trunc"}, options...)...)
+		if err != nil {
+			return nil, err
+		}
+		all, err := inspect[Container](ctx, e, "container", strings.Fields(ids)...)
+		if err == nil || attempt == 3 { // one may have been removed meanwhile
+			return all, err
+		}
 	}
-	return inspect[Container](ctx, e, "container", strings.Fields(ids)...)
 }
 
 // Launch describes one start of an instance.
@@ -95,12 +107,12 @@ func (e *Engine) Start(ctx context.Context, l Launch) (id string, first procset.
 	id, err = e.run(ctx, createWithin, strings.Join(l.Env, "\n"), slices.Concat([]string{
 		"create", "--name", l.Name, "--restart=no", "--env-file", "/dev/stdin",
 		"--label", dirLabel + "=" + owned.PlaceOf(l.Dir).String(), "--label", tokenLabel + "=" + l.Token,
-		"--mount", "type=bind,source=" + slot.gate(l.Token) + ",target=/dev/.forestall,readonly",
+		"--mount", "type=bind,source=" + slot.gate(l.Token) + ",target=" + gateTarget + ",readonly",
 	}, l.Args)...)
 	if err != nil {
 		return "", first, err
 	}
-	if id = lastLine(id); len(id) != 64 {
+	if id = id[strings.LastIndexByte(id, '\n')+1:]; len(id) != 64 {
 		return "", first, fmt.Errorf("the container engine has returned %q instead of a container's ID", id)
 	}
 	if err := slot.setID(id); err != nil {

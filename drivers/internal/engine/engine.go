@@ -28,9 +28,10 @@ type Engine struct {
 	// DataDir is the agent's data directory. Only containers of instances below it are ever removed.
 	DataDir string
 
-	pulls   pulls
-	janitor janitor
-	watched sync.Map // container ID to *watch
+	pulls      pulls
+	janitor    janitor
+	rehearsals rehearsals
+	watched    sync.Map // container ID to *watch
 }
 
 // CommandLine returns the command line that runs the engine with args.
@@ -82,18 +83,20 @@ func (e *Engine) run(ctx context.Context, within time.Duration, input string, ar
 	case ctx.Err() != nil:
 		return "", fmt.Errorf("the container engine does not respond; check or restart its daemon (%w)", ctx.Err())
 	default:
-		return "", fmt.Errorf("the container engine reports: %s", cmp.Or(lastLine(stderr.String()), err.Error()))
+		return "", fmt.Errorf("the container engine reports: %s", cmp.Or(oneLine(stderr.String()), err.Error()))
 	}
 }
 
-// lastLine returns the last line of output that is not a hint to read the help.
-func lastLine(output string) (last string) {
+// oneLine returns the end of the engine's output, without warnings and hints.
+func oneLine(output string) string {
+	var words []string
 	for line := range strings.Lines(output) {
-		if line = strings.TrimSpace(line); line != "" && !strings.Contains(line, "--help'") && !strings.HasPrefix(line, "Error: failed to start containers") {
-			last = fmt.Sprintf("%.500s", strings.ToValidUTF8(line, "?"))
+		if !containsAny(line, "--help'", "error: failed to start containers", "level=warning", "warning: ") {
+			words = append(words, strings.Fields(line)...)
 		}
 	}
-	return last
+	text := strings.Join(words, " ")
+	return strings.ToValidUTF8(text[max(0, len(text)-500):], "")
 }
 
 // inspect decodes the descriptions of images or containers.

@@ -20,13 +20,13 @@ var ErrNoImage = errors.New("the image is not on this node")
 
 // Image is the part of an image's description that Docker and Podman share.
 type Image struct {
-	ID                    string
+	ID, Architecture      string
 	Digest                string // only Podman reports it
 	RepoTags, RepoDigests []string
 	Config                struct {
-		ExposedPorts, Volumes map[string]struct{}
-		StopSignal, User      string
-		Env, Cmd              []string
+		ExposedPorts, Volumes        map[string]struct{}
+		StopSignal, User, WorkingDir string
+		Env, Cmd, Entrypoint         []string
 	}
 }
 

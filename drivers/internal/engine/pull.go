@@ -35,6 +35,7 @@ type pulls struct {
 type pull struct {
 	began, ended time.Time
 	line         string // the engine's latest output
+	digest       string
 	done         chan struct{}
 	err          error
 	earlier      error // of the preceding attempt
@@ -62,7 +63,9 @@ func (e *Engine) start(name forestall.Image) *pull {
 		err := e.download(name, func(line string) {
 			all.mu.Lock()
 			defer all.mu.Unlock()
-			p.line = line
+			if p.line = line; strings.HasPrefix(line, "Digest: sha256:") {
+				p.digest = strings.TrimPrefix(line, "Digest: ")
+			}
 		})
 		all.mu.Lock()
 		defer all.mu.Unlock()
@@ -88,18 +91,20 @@ func (e *Engine) download(name forestall.Image, report func(line string)) error 
 	go func() { writer.CloseWithError(cmd.Run()) }()
 	lines, last := bufio.NewScanner(output), ""
 	for lines.Scan() {
-		last = cmp.Or(lastLine(lines.Text()), last)
+		last = cmp.Or(oneLine(lines.Text()), last)
 		report(last)
 	}
 	remedy := "check that this node can reach the registry"
 	registry, _, _ := strings.Cut(name.Repository, "/")
 	switch err := errors.Join(lines.Err(), output.Close()); {
 	case err == nil:
-		return nil
+		return e.tag(ctx, name)
 	case ctx.Err() != nil:
 		last = fmt.Sprintf("not finished after %v", pullWithin)
 	case containsAny(last, "unauthorized", "access denied", "denied:", "authentication required", "no basic auth", "forbidden"):
 		remedy = fmt.Sprintf("the registry denied access, so check the name, and run %s login %s as root on this node", filepath.Base(cmd.Path), registry)
+	case containsAny(last, "no matching manifest", "no image found in"):
+		remedy = "the image has no variant for this node's architecture, so build one, or exclude the node with hosts"
 	case containsAny(last, "manifest unknown", "name unknown", "not found"):
 		remedy = "the registry has no such image, so check its name and tag; " + load
 	case containsAny(last, "no space left"):
@@ -108,9 +113,18 @@ func (e *Engine) download(name forestall.Image, report func(line string)) error 
 	return fmt.Errorf("pull %s: %s; %s", name, cmp.Or(last, "failed without output"), remedy)
 }
 
-// Pull asks the registry for an image, and waits for up to patience. It returns an error that wraps
-// forestall.ErrPulling if the pull is still running.
-func (e *Engine) Pull(ctx context.Context, name forestall.Image, patience time.Duration) error {
+// tag names an image that was pulled by its digest. Docker's default prune would remove it otherwise.
+func (e *Engine) tag(ctx context.Context, name forestall.Image) error {
+	image, err := e.Find(ctx, name)
+	if err == nil && len(image.RepoTags) == 0 {
+		_, err = e.run(ctx, queryWithin, "", "tag", image.ID, fmt.Sprintf("%s:forestall-%.12s", name.Repository, strings.TrimPrefix(name.Digest, "sha256:")))
+	}
+	return err
+}
+
+// Pull asks the registry for an image, and waits for up to patience. It returns the digest if the engine
+// has printed it. The error wraps forestall.ErrPulling if the pull is still running.
+func (e *Engine) Pull(ctx context.Context, name forestall.Image, patience time.Duration) (digest string, _ error) {
 	p := e.start(name)
 	select {
 	case <-p.done:
@@ -120,12 +134,12 @@ func (e *Engine) Pull(ctx context.Context, name forestall.Image, patience time.D
 	e.pulls.mu.Lock()
 	defer e.pulls.mu.Unlock()
 	if p.ended.IsZero() {
-		return discovered.Progress(fmt.Sprintf("pulling %s for %v: %s", name, time.Since(p.began).Round(time.Second), p.line))
+		return "", discovered.Progress(fmt.Sprintf("pulling %s for %v: %s", name, time.Since(p.began).Round(time.Second), p.line))
 	}
 	if e.pulls.byName[name.String()] == p {
 		delete(e.pulls.byName, name.String()) // the tag may have moved by the next call
 	}
-	return p.err
+	return p.digest, p.err
 }
 
 // Prefetch pulls a missing image in the background. It returns the error of the last attempt, or nil.
@@ -145,7 +159,7 @@ func (e *Engine) Prefetch(name forestall.Image) error {
 func (e *Engine) Ensure(ctx context.Context, name forestall.Image, report func(string)) (Image, error) {
 	image, err := e.Find(ctx, name)
 	for pulled := 0; errors.Is(err, ErrNoImage) && pulled < 2; { // the first result may be that of an earlier pull
-		switch pullErr := e.Pull(ctx, name, time.Second); {
+		switch _, pullErr := e.Pull(ctx, name, time.Second); {
 		case errors.Is(pullErr, forestall.ErrPulling) && ctx.Err() == nil:
 			report(pullErr.Error())
 		case pullErr != nil:

@@ -19,9 +19,10 @@ var shells = []string{"sh", "ash", "bash", "busybox", "dash", "ksh", "zsh"}
 // process is what the kernel shows about a process's part in a stop.
 type process struct {
 	procset.Proc
-	group         int  // process group
-	handles       bool // it catches SIGTERM, or blocks it in order to read it
-	ignoresSIGINT bool
+	group          int  // process group
+	handles        bool // it catches SIGTERM, or blocks it in order to read it
+	ignoresSIGINT  bool
+	ignoresSIGTERM bool
 }
 
 func inspect(p procset.Proc) process {
@@ -36,7 +37,7 @@ func inspect(p procset.Proc) process {
 	return process{
 		Proc: p, group: group,
 		handles:       has("SigCgt", unix.SIGTERM) || has("SigBlk", unix.SIGTERM),
-		ignoresSIGINT: has("SigIgn", unix.SIGINT),
+		ignoresSIGINT: has("SigIgn", unix.SIGINT), ignoresSIGTERM: has("SigIgn", unix.SIGTERM),
 	}
 }
 
@@ -61,4 +62,14 @@ func (p process) readsFrom(writer process) bool {
 func (p process) file(descriptor int) string {
 	name, _ := os.Readlink(fmt.Sprintf("/proc/%d/fd/%d", p.PID, descriptor))
 	return name
+}
+
+// Expects reports whether p handles, awaits or deliberately ignores SIGTERM. It is true if that is unknown.
+func Expects(p procset.Proc) bool {
+	waits := func() bool { // the signal does not appear blocked meanwhile
+		call, err := os.ReadFile(fmt.Sprintf("/proc/%d/syscall", p.PID))
+		return err != nil || strings.HasPrefix(string(call), strconv.Itoa(unix.SYS_RT_SIGTIMEDWAIT)+" ")
+	}
+	before, status := waits(), inspect(p)
+	return before || status.handles || status.ignoresSIGTERM || waits()
 }

@@ -124,6 +124,8 @@ type ContainerFacts struct {
 	HostNetwork bool     `json:"host_network,omitempty"`
 	Privileged  bool     `json:"privileged,omitempty"`
 	Network     string   `json:"network,omitempty"` // a user-defined one
+	Copies      []string `json:"copies,omitempty"`  // "A to B" for each of the engine's volumes
+	Omitted     []string `json:"omitted,omitempty"` // other settings that the spec lacks
 }
 
 // runContainers completes a spec that replaces the members. It is confined to their nodes, and starts
@@ -159,6 +161,8 @@ func containerNotes(f Finding) []string {
 	add(len(f.Ports) > 1, "It serves the ports %v; only %d is in the spec.", f.Ports, f.Port)
 	add(len(c.Env) > 0, "Add its variables %s to process.env or process.env_file. Their values may be secret, so they were not copied.", strings.Join(c.Env, ", "))
 	add(c.HasArgs, "Add its arguments to process.container.args. They may be secret, so they were not copied.")
+	add(len(c.Copies) > 0, "After you have stopped it, copy %s with cp -a. The engine would prune volumes that only Forestall uses.", strings.Join(c.Copies, ", and "))
+	add(len(c.Omitted) > 0, "The spec lacks its %s.", strings.Join(c.Omitted, ", "))
 	add(len(c.Volumes) > 0, "Forestall does not copy its volumes to other hosts.")
 	add(c.User != "", "It runs as user %s; set process.os_user.", c.User)
 	add(c.Privileged, "It is privileged. If it needs that, set process.container.privileged, and allow.privileged on each node.")
