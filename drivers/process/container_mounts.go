@@ -69,7 +69,7 @@ func (d *Driver) prepareData(ctx context.Context, ref drivers.Ref, image engine.
 			continue
 		}
 		if slices.ContainsFunc(image.Volumes(), func(dir string) bool { return filepath.Clean(dir) == v.Target }) {
-			err = d.engine.Rehearse(ctx, image, func(c engine.Container) error { return copyVolume(ctx, c, v, p.At("seed")) })
+			err = d.engine.Rehearse(ctx, image, engine.NoNetwork, func(c engine.Container) error { return copyVolume(ctx, c, v, p.At("seed")) })
 		}
 		if err = cmp.Or(err, root.Chmod(below, 0o777)); err != nil {
 			return fmt.Errorf("prepare %s: %w", v.Target, err)

@@ -66,7 +66,7 @@ func (d *Driver) checkImage(ctx context.Context, ref drivers.Ref) (problem, warn
 	}
 	switch image, err := d.engine.Find(ctx, name); {
 	case err == nil:
-		problem, warning = d.engine.Health(image)
+		problem, warning = d.engine.Health(image, networkOf(ref.Spec))
 		return cmp.Or(checkFit(ref.Spec, image), problem), warning
 	case !errors.Is(err, engine.ErrNoImage):
 		return err, nil
@@ -79,6 +79,13 @@ func (d *Driver) checkImage(ctx context.Context, ref drivers.Ref) (problem, warn
 	return errors.New("the image is missing, and is being pulled"), nil
 }
 
+func networkOf(spec forestall.GroupSpec) engine.Network {
+	if spec.Process.Container.HostNetwork {
+		return engine.HostNetwork
+	}
+	return engine.Published
+}
+
 // rehearse is the drill of an image that must not run.
 func (d *Driver) rehearse(ctx context.Context, ref drivers.Ref) error {
 	image, err := d.ensureImage(ctx, ref)
@@ -86,7 +93,7 @@ func (d *Driver) rehearse(ctx context.Context, ref drivers.Ref) error {
 		return err
 	}
 	_, err = readEnvFile(ref.Spec.Process.EnvFile)
-	return cmp.Or(err, d.engine.Rehearse(ctx, image, nil))
+	return cmp.Or(err, d.engine.Rehearse(ctx, image, networkOf(ref.Spec), nil))
 }
 
 // ResolveImage pulls the image that spec names, and returns its digest. While the pull continues, it

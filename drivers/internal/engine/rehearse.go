@@ -14,12 +14,26 @@ import (
 // rehearseEvery limits the containers that checks create. A failed rehearsal is repeated at the next check.
 const rehearseEvery = 2 * time.Minute
 
-// rehearsals holds the result of the last rehearsal.
+// Network is the option with which a rehearsal tests the same network as an instance uses.
+type Network string
+
+// The networks of a rehearsal.
+const (
+	NoNetwork   Network = "--network=none"
+	HostNetwork Network = "--network=host"
+	Published   Network = "--publish=127.0.0.1::1"
+)
+
+// rehearsals holds the result of the last rehearsal on each network.
 type rehearsals struct {
 	running sync.Mutex // one slot serves all of them
 
-	mu           sync.Mutex // guards the fields below
-	began        time.Time  // zero if one is due
+	mu   sync.Mutex // guards last and its values
+	last map[Network]*rehearsal
+}
+
+type rehearsal struct {
+	began        time.Time // zero if one is due
 	err, warning error
 }
 
@@ -27,13 +41,13 @@ func (e *Engine) rehearsalDir() string { return owned.PlaceOf(e.DataDir).At("reh
 
 // Rehearse starts a container whose program does not exist. That tests the engine's storage, network and
 // runtime without running the image. If visit is not nil, it can read the container's new volumes.
-func (e *Engine) Rehearse(ctx context.Context, image Image, visit func(Container) error) error {
+func (e *Engine) Rehearse(ctx context.Context, image Image, network Network, visit func(Container) error) error {
 	r := &e.rehearsals
 	r.running.Lock()
 	defer r.running.Unlock()
 	const program = gateTarget + "/rehearsal"
 	l := Launch{Dir: e.rehearsalDir(), Token: rand.Text()}
-	l.Name, l.Args = Name("rehearsal", l.Token), []string{"--pull=never", "--publish=127.0.0.1::1", "--entrypoint=" + program, image.ID}
+	l.Name, l.Args = Name("rehearsal", l.Token), []string{"--pull=never", string(network), "--entrypoint=" + program, image.ID}
 	if err := SlotOf(l.Dir).Open(l.Token); err != nil {
 		return err
 	}
@@ -54,19 +68,23 @@ func (e *Engine) Rehearse(ctx context.Context, image Image, visit func(Container
 }
 
 // Health returns the result of the last rehearsal, and starts one in the background if it is due.
-func (e *Engine) Health(image Image) (problem, warning error) {
-	r := &e.rehearsals
-	r.mu.Lock()
-	defer r.mu.Unlock()
+func (e *Engine) Health(image Image, network Network) (problem, warning error) {
+	all := &e.rehearsals
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	if all.last == nil {
+		all.last = map[Network]*rehearsal{NoNetwork: {}, HostNetwork: {}, Published: {}}
+	}
+	r := all.last[network]
 	if time.Since(r.began) > rehearseEvery {
 		r.began = time.Now()
 		go func() {
 			ctx, cancel := context.WithTimeout(context.Background(), rehearseEvery)
 			defer cancel()
-			err := e.Rehearse(ctx, image, nil)
+			err := e.Rehearse(ctx, image, network, nil)
 			kept, _ := e.run(ctx, queryWithin, "", "info", "--format", "{{.LiveRestoreEnabled}}") // Podman has no such field
-			r.mu.Lock()
-			defer r.mu.Unlock()
+			all.mu.Lock()
+			defer all.mu.Unlock()
 			if r.err, r.warning = err, nil; err != nil {
 				r.began = time.Time{}
 			} else if kept == "false" {
