@@ -77,10 +77,10 @@ func (i Image) String() string {
 	return i.Repository + ":" + cmp.Or(i.Tag, "latest")
 }
 
-// Release returns the artifact that new instances keep until a rollout replaces them. It is empty for a
-// single writer's image, which changes at a restart instead.
+// Release returns the artifact that new instances keep until a rollout replaces them. It is empty for an
+// image that changes at a restart instead: that of a single writer, or of instances that keep files.
 func (s GroupSpec) Release() string {
-	if s.Process == nil || s.Process.Image != "" && s.WriterPolicy != Multi {
+	if s.Process == nil || s.Process.Image != "" && !s.RollsOutChanges() && (s.WriterPolicy != Multi || !s.ScratchData) {
 		return ""
 	}
 	return s.Process.Artifact

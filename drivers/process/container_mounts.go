@@ -5,11 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 
 	"github.com/forestall/forestall/api/forestall"
@@ -19,12 +19,17 @@ import (
 	"github.com/forestall/forestall/internal/host/procset"
 )
 
+// dataOf returns ${data} without links. It need not exist.
+func dataOf(ref drivers.Ref) string {
+	return procset.Resolved(owned.PlaceOf(procset.Resolved(ref.Dir)).Data())
+}
+
 // volumesOf returns the instance's mounts, with their sources on this node. Parents come first.
 func volumesOf(ref drivers.Ref) (all []forestall.Volume) {
 	for _, text := range ref.Spec.Process.Container.Volumes {
 		v, _ := forestall.ParseVolume(text) // checkMounts reports an invalid one
 		if below, own := v.InData(); own {
-			v.Source = filepath.Join(procset.Resolved(owned.PlaceOf(ref.Dir).Data()), below)
+			v.Source = filepath.Join(dataOf(ref), below)
 		}
 		all = append(all, v)
 	}
@@ -43,65 +48,68 @@ func mountOptions(ref drivers.Ref) (options []string) {
 	return options
 }
 
-// prepareData creates the mounted directories below ${data}. Like a new volume, an empty one gets the
-// image's files.
+// prepareData creates the missing directories below ${data} that the container mounts.
 func (d *Driver) prepareData(ctx context.Context, ref drivers.Ref, image engine.Image) error {
 	p := owned.PlaceOf(ref.Dir)
-	// The image's user is unknown, so the mounted directories are open to all. This one shields them.
-	if err := errors.Join(os.MkdirAll(p.Data(), 0o700), os.Chmod(p.String(), 0o700)); err != nil {
+	if err := os.Chmod(p.String(), 0o700); err != nil { // it shields directories that are open to all
 		return err
 	}
-	root, err := os.OpenRoot(procset.Resolved(p.Data()))
-	if err != nil {
-		return err
-	}
-	defer root.Close()
+	data := dataOf(ref)
 	for _, v := range volumesOf(ref) {
-		below, err := filepath.Rel(root.Name(), v.Source)
-		if err != nil || !filepath.IsLocal(below) {
+		if !strings.HasPrefix(v.Source+"/", data+"/") {
 			continue
 		}
-		// An earlier container may have replaced the directory with a link to one of the node's.
-		if err := root.MkdirAll(below, 0o755); err != nil || procset.Resolved(v.Source) != v.Source {
-			return errors.Join(fmt.Errorf("process.container.volumes: %s must be a directory, and not a link", v.Source), err)
+		existing := v.Source
+		for _, err := os.Lstat(existing); err != nil && existing != "/"; _, err = os.Lstat(existing) {
+			existing = filepath.Dir(existing)
 		}
-		if !isEmptyDir(v.Source) {
+		// An earlier container may have replaced a directory with a link to one of the node's.
+		if resolved, _ := filepath.EvalSymlinks(existing); resolved != existing {
+			return fmt.Errorf("process.container.volumes: %s must be a directory, and not a link", existing)
+		} else if existing == v.Source {
 			continue
 		}
-		if slices.ContainsFunc(image.Volumes(), func(dir string) bool { return filepath.Clean(dir) == v.Target }) {
-			err = d.engine.Rehearse(ctx, image, engine.NoNetwork, func(c engine.Container) error { return copyVolume(ctx, c, v, p.At("seed")) })
-		}
-		if err = cmp.Or(err, root.Chmod(below, 0o777)); err != nil {
+		if err := d.createVolume(ctx, ref, image, v); err != nil {
 			return fmt.Errorf("prepare %s: %w", v.Target, err)
 		}
 	}
-	return nil
+	return os.MkdirAll(data, 0o700)
 }
 
-// copyVolume replaces the empty source of v with a copy of the container's volume, in one step.
-func copyVolume(ctx context.Context, c engine.Container, v forestall.Volume, temporary string) error {
-	i := slices.IndexFunc(c.Mounts, func(m engine.Mount) bool { return filepath.Clean(m.Destination) == v.Target })
-	if i < 0 || isEmptyDir(c.Mounts[i].Source) {
-		return nil
-	}
-	if err := os.RemoveAll(temporary); err != nil {
+// createVolume creates the source of v in one step. Like a new volume, it gets the image's files and their
+// owner. Otherwise it is open to all, because the container's user is unknown.
+func (d *Driver) createVolume(ctx context.Context, ref drivers.Ref, image engine.Image, v forestall.Volume) (err error) {
+	next := owned.PlaceOf(ref.Dir).At("next-volume")
+	if err := errors.Join(os.RemoveAll(next), os.Mkdir(next, 0o700), os.MkdirAll(filepath.Dir(v.Source), 0o755)); err != nil {
 		return err
 	}
-	defer os.RemoveAll(temporary)
-	if out, err := exec.CommandContext(ctx, "cp", "-a", "--", c.Mounts[i].Source, temporary).CombinedOutput(); err != nil {
-		return fmt.Errorf("%w: %s", err, out)
+	defer os.RemoveAll(next)
+	declared := slices.ContainsFunc(image.Volumes(), func(dir string) bool { return filepath.Clean(dir) == v.Target })
+	if declared {
+		err = d.engine.Rehearse(ctx, image, engine.NoNetwork, func(c engine.Container) error {
+			if i := slices.IndexFunc(c.Mounts, func(m engine.Mount) bool { return filepath.Clean(m.Destination) == v.Target }); i >= 0 {
+				return copyTree(ctx, c.Mounts[i].Source, next)
+			}
+			return os.Chmod(next, 0o777)
+		})
 	}
-	return syscall.Rename(temporary, v.Source) // os.Rename does not replace a directory
+	info, statErr := os.Stat(next)
+	if err = cmp.Or(err, statErr); err != nil {
+		return err
+	}
+	// An image with another user may leave a volume to root, which Podman would give to that user.
+	if !declared || ref.Spec.Process.OSUser != "" || image.Config.User != "" && info.Sys().(*syscall.Stat_t).Uid == 0 {
+		err = os.Chmod(next, 0o777)
+	}
+	return cmp.Or(err, os.Rename(next, v.Source))
 }
 
-// openToAll lets any user of a container change a drill's copy of the data.
-func openToAll(data string) error {
-	return filepath.WalkDir(data, func(path string, e fs.DirEntry, err error) error {
-		if err != nil || e.Type()&fs.ModeSymlink != 0 {
-			return err
-		}
-		return os.Chmod(path, 0o777)
-	})
+// copyTree copies a directory with its owners and modes.
+func copyTree(ctx context.Context, from, to string) error {
+	if out, err := exec.CommandContext(ctx, "cp", "-a", "--", from+"/.", to).CombinedOutput(); err != nil {
+		return fmt.Errorf("copy %s: %w: %s", from, err, out)
+	}
+	return nil
 }
 
 // checkMounts returns an error if a path of the node is missing, or if the image's data would be lost.

@@ -66,7 +66,8 @@ func (d *Driver) checkImage(ctx context.Context, ref drivers.Ref) (problem, warn
 	}
 	switch image, err := d.engine.Find(ctx, name); {
 	case err == nil:
-		problem, warning = d.engine.Health(image, networkOf(ref.Spec))
+		d.engine.Keep(ctx, name, image)
+		problem, warning = d.engine.Health(ctx, image, networkOf(ref.Spec))
 		return cmp.Or(checkFit(ref.Spec, image), problem), warning
 	case !errors.Is(err, engine.ErrNoImage):
 		return err, nil

@@ -406,12 +406,14 @@ func (d *Driver) runDrill(ctx context.Context, ref, copyRef drivers.Ref, own rec
 		if _, err := change(ctx, copyRef, func(r *record) error { r.OwnData = true; return nil }); err != nil {
 			return "", err
 		}
-		if err := os.CopyFS(owned.PlaceOf(copyRef.Dir).Data(), os.DirFS(data)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		var err error
+		if to := owned.PlaceOf(copyRef.Dir).Data(); ref.Spec.Process.Image == "" {
+			err = os.CopyFS(to, os.DirFS(data))
+		} else if _, err = os.Stat(data); err == nil {
+			err = copyTree(ctx, data, to)
+		}
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return "", fmt.Errorf("copy the data directory: %w", err)
-		} else if err == nil && ref.Spec.Process.Image != "" {
-			if err := openToAll(owned.PlaceOf(copyRef.Dir).Data()); err != nil {
-				return "", err
-			}
 		}
 	}
 	ctx, cancel := limitStart(ctx, ref, true)

@@ -138,7 +138,7 @@ func (t *tx) checkSpec(spec forestall.GroupSpec) forestall.FieldErrors {
 func (t *tx) conflictingRelease(spec forestall.GroupSpec) (forestall.Resource, bool) {
 	now, _ := t.Group(spec.ID)
 	p := spec.Process
-	keepsRelease := p == nil || p.Artifact == "" || now.Spec.Process == nil || now.Spec.Process.Artifact == p.Artifact
+	keepsRelease := spec.Release() == "" || now.Spec.Process == nil || now.Spec.Process.Artifact == p.Artifact
 	if keepsRelease || writerPolicy(forestall.Group{Spec: spec}) != forestall.Multi {
 		return forestall.Resource{}, false
 	}

@@ -41,6 +41,10 @@ func (t *tx) revise(g *forestall.Group, next forestall.GroupSpec) {
 	case !rolling && (inPlace || down && (changed || v.Error == "")):
 		g.Revisions = forestall.Revisions{Latest: v.Latest, Stable: v.Latest, Issued: v.Issued}
 		for _, r := range t.ResourcesOf(next.ID) {
+			if next.Process.Image != "" && next.Release() == "" && r.Artifact != "" { // it follows the spec from now on
+				r.Artifact, r.Index = "", t.index
+				t.putResource(r)
+			}
 			t.setRevision(r, v.Latest)
 		}
 	case !changed:

@@ -27,8 +27,11 @@ func TestStandbyThatCannotStartContainersIsReported(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, "docker", "")
 	s.startProtected(script(page("up")))
+	s.run("group", "switchover", "web", "--yes") // the node that has resolved the tag becomes the standby
+	s.untilProtection("protected", "")
 	_, _, standby := s.active()
-	if standby.cli("system", "prune", "--force"); standby.cli("images", "--quiet") == "" {
+	standby.cli("pull", s.registry.push("web", "1", script(page("moved"))))
+	if standby.cli("system", "prune", "--force"); !strings.Contains(standby.cli("images"), "forestall-") {
 		t.Error("a default prune has removed the standby's image")
 	}
 	standby.Run("sh", "-ec", "for table in nat filter; do iptables -t $table -F; iptables -t $table -X; done")
@@ -39,17 +42,26 @@ func TestStandbyThatCannotStartContainersIsReported(t *testing.T) {
 	s.untilProtection("protected", "")
 }
 
-func TestNewVolumeGetsTheFilesOfItsImage(t *testing.T) {
+func TestVolumeGetsTheFilesOfItsImageAndOutlastsIt(t *testing.T) {
 	t.Parallel()
 	forEachEngine(t, func(t *testing.T, engine string) {
 		s := startSite(t, engine, "")
-		config := script("/busybox chmod 700 /seeded; exec /busybox httpd -f -h /seeded")
+		config := script("exec /busybox httpd -f -h /seeded")
 		config["Volumes"] = object{"/seeded": object{}}
-		s.run("create", "service", "web", "--image", s.registry.push("web", "1", config), "--writer-policy", "single", "--listen", "127.0.0.1:8080")
+		s.run("create", "service", "web", "--image", s.registry.push("web", "1", config), "--writer-policy", "multi", "--listen", "127.0.0.1:8080")
+		_, n, other := s.active()
+		n.cli("exec", n.containers()[0], "/busybox", "sh", "-c", "echo -n kept >/seeded/order; [ $(/busybox stat -c %a /seeded) = 755 ]")
+		config["Env"] = []string{"RELEASE=2"}
+		next := s.registry.push("web", "2", config)
+		s.rejects("would lack the files", "rollout", "start", "web", "--artifact", next, "--yes")
+		s.run(s.applying("writer_policy: multi\nprocess: {image: \"" + next + "\", container: {volumes: [\"${data}/seeded:/seeded\"]}}\n" + routed + quick)...)
+		s.run("group", "restart", "web", "--yes")
+		if got := n.cli("exec", n.containers()[0], "/busybox", "sh", "-c", "echo $RELEASE $(/busybox cat /seeded/order)"); got != "2 kept" {
+			t.Errorf("after the restart, the container has %q", got)
+		}
 		if got, err := s.request(http.MethodGet, "http://127.0.0.1:8080/"); got != "from the image" {
 			t.Errorf("clients get %q, %v", got, err)
 		}
-		_, n, other := s.active()
 		n.cli("rename", n.containers()[0], "renamed")
 		s.run("group", "delete", "web", "--stop", "--yes")
 		until(t, "no container or volume is left", func() bool {

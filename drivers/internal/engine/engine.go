@@ -32,6 +32,7 @@ type Engine struct {
 	janitor    janitor
 	rehearsals rehearsals
 	watched    sync.Map // container ID to *watch
+	reserved   sync.Map // the directories of running rehearsals
 }
 
 // CommandLine returns the command line that runs the engine with args.

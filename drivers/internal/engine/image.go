@@ -83,6 +83,16 @@ func (i Image) Pin(name forestall.Image) (digest string, fromRegistry bool) {
 	return digests[max(0, slices.IndexFunc(digests, func(d forestall.Image) bool { return d.Digest == i.Digest }))].Digest, true
 }
 
+// Keep gives a release its own tag. A default prune would remove it once it has no other, as after a pull of a
+// moved tag. An image that came from no registry is left unchanged while it has one.
+func (e *Engine) Keep(ctx context.Context, name forestall.Image, image Image) {
+	tag := fmt.Sprintf(":forestall-%.12s", strings.TrimPrefix(name.Digest, "sha256:"))
+	_, fromRegistry := image.Pin(name)
+	if !slices.ContainsFunc(image.RepoTags, func(t string) bool { return strings.HasSuffix(t, tag) || !fromRegistry }) && name.Digest != "" {
+		_, _ = e.run(ctx, queryWithin, "", "tag", image.ID, name.Repository+tag) // the next check repeats it
+	}
+}
+
 // Ports returns the TCP ports that the image exposes.
 func (i Image) Ports() (ports []int) {
 	for name := range i.Config.ExposedPorts {

@@ -83,12 +83,8 @@ func (e *Engine) Sweep(ctx context.Context, dir string) (left int, _ error) {
 			continue
 		}
 		_, watched := e.watched.Load(c.ID)
-		if running := &e.rehearsals.running; instance == e.rehearsalDir() {
-			if watched = !running.TryLock(); !watched {
-				running.Unlock()
-			}
-		}
-		if _, closed := os.Stat(SlotOf(instance).gate(c.Config.Labels[tokenLabel])); closed == nil || watched && dir == "" {
+		_, reserved := e.reserved.Load(instance)
+		if _, closed := os.Stat(SlotOf(instance).gate(c.Config.Labels[tokenLabel])); closed == nil || (watched || reserved) && dir == "" {
 			left++
 		} else if running, scanErr := procset.Find(Contains(c.ID)); scanErr != nil || len(running) > 0 {
 			left++

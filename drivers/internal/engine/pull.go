@@ -98,7 +98,7 @@ func (e *Engine) download(name forestall.Image, report func(line string)) error 
 	registry, _, _ := strings.Cut(name.Repository, "/")
 	switch err := errors.Join(lines.Err(), output.Close()); {
 	case err == nil:
-		return e.tag(ctx, name)
+		return nil
 	case ctx.Err() != nil:
 		last = fmt.Sprintf("not finished after %v", pullWithin)
 	case containsAny(last, "unauthorized", "access denied", "denied:", "authentication required", "no basic auth", "forbidden"):
@@ -111,15 +111,6 @@ func (e *Engine) download(name forestall.Image, report func(line string)) error 
 		remedy = "free disk space for the engine, for example by removing unused images"
 	}
 	return fmt.Errorf("pull %s: %s; %s", name, cmp.Or(last, "failed without output"), remedy)
-}
-
-// tag names an image that was pulled by its digest. Docker's default prune would remove it otherwise.
-func (e *Engine) tag(ctx context.Context, name forestall.Image) error {
-	image, err := e.Find(ctx, name)
-	if err == nil && len(image.RepoTags) == 0 {
-		_, err = e.run(ctx, queryWithin, "", "tag", image.ID, fmt.Sprintf("%s:forestall-%.12s", name.Repository, strings.TrimPrefix(name.Digest, "sha256:")))
-	}
-	return err
 }
 
 // Pull asks the registry for an image, and waits for up to patience. It returns the digest if the engine
@@ -168,6 +159,9 @@ func (e *Engine) Ensure(ctx context.Context, name forestall.Image, report func(s
 			image, err = e.Find(ctx, name)
 			pulled++
 		}
+	}
+	if err == nil {
+		e.Keep(ctx, name, image)
 	}
 	return image, err
 }

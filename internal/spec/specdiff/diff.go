@@ -30,7 +30,7 @@ func Changes(from, to forestall.GroupSpec) []Change {
 			changes[i].Effect = Reload // pending if the instances have local data
 		case c.Effect == Restart && strings.HasPrefix(c.Field, "process.") && from.RollsOutChanges() && RollsOutAutomatically(to):
 			changes[i].Effect = Rollout
-		case c.Effect == Replace && strings.HasPrefix(c.Field, "process.") && to.Process != nil && to.Process.Image != "" && to.WriterPolicy != forestall.Multi:
+		case c.Effect == Replace && strings.HasPrefix(c.Field, "process.") && to.Process != nil && to.Process.Image != "" && to.Release() == "":
 			changes[i].Effect = Restart
 		case c.Effect == Replace && c.From == "" && strings.HasPrefix(c.Field, "standbys["): // the standby rule is new, so no resource was created from it
 			changes[i].Effect = Live

@@ -52,8 +52,15 @@ func (b *Backend) pin(ctx context.Context, s fsm.State, spec forestall.GroupSpec
 
 // pinRollout gives the image of a new rollout its digest. A dry run pulls nothing.
 func (b *Backend) pinRollout(ctx context.Context, s fsm.State, g forestall.Group, r *forestall.RolloutSpec, dryRun bool) (_ *forestall.RolloutSpec, err error) {
-	if r == nil || g.Spec.Release() == "" || g.Spec.Process.Image == "" || r.Validate() != nil {
+	if r == nil || g.Spec.Process == nil || g.Spec.Process.Image == "" || r.Validate() != nil {
 		return r, nil
+	}
+	if g.Spec.Release() == "" {
+		why := "it has a single writer"
+		if g.Spec.WriterPolicy == forestall.Multi {
+			why = "new instances would lack the files in ${data}, and scratch_data is not set"
+		}
+		return r, fmt.Errorf("rollout of %s: %w: %s; apply the new process.image, and run forestall group restart %[1]s", g.Spec.ID, forestall.ErrRefused, why)
 	}
 	if _, err := forestall.ParseImage(r.Artifact); err != nil {
 		return r, &forestall.FieldError{Field: "rollout.artifact", Value: r.Artifact, Remedy: err.Error()}

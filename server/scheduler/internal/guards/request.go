@@ -134,11 +134,9 @@ func SourceValid(k *situation.Group, p situation.Proposal) forestall.Guard {
 // RolloutSupported requires a multi-writer group, because two releases serve at the same time
 // during a rollout.
 func RolloutSupported(k *situation.Group, _ situation.Proposal) forestall.Guard {
-	s, remedy := k.In.Spec, "rollouts do not support this group; follow the software's own upgrade procedure"
-	if k.In.Status.RunsAlone {
-		remedy = "apply the new process.image, and run forestall group restart " + string(s.ID)
-	}
-	return situation.NewGuard("writer-policy", s.WriterPolicy == forestall.Multi && s.Capabilities().Rollouts, fmt.Sprintf("%s, driver %s", s.WriterPolicy, s.Driver), "writer_policy multi and driver process", remedy)
+	s := k.In.Spec
+	return situation.NewGuard("writer-policy", s.WriterPolicy == forestall.Multi && s.Capabilities().Rollouts, fmt.Sprintf("%s, driver %s", s.WriterPolicy, s.Driver), "writer_policy multi and driver process",
+		"rollouts do not support this group; follow the software's own upgrade procedure")
 }
 
 // ReleaseDiffers checks that the new release is not the one that the replaced instance runs.
