@@ -88,7 +88,8 @@ var layer = sync.OnceValues(func() ([]byte, error) {
 		}
 	}
 	const seed = "from the image"
-	err := w.WriteHeader(&tar.Header{Name: "seeded/index.html", Mode: 0o644, Size: int64(len(seed))})
+	err := errors.Join(w.WriteHeader(&tar.Header{Name: "seeded/", Mode: 0o750}),
+		w.WriteHeader(&tar.Header{Name: "seeded/index.html", Mode: 0o644, Size: int64(len(seed))}))
 	_, writeErr := w.Write([]byte(seed))
 	err = errors.Join(err, writeErr, w.Close())
 	return b.Bytes(), err

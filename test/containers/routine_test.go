@@ -50,7 +50,7 @@ func TestVolumeGetsTheFilesOfItsImageAndOutlastsIt(t *testing.T) {
 		config["Volumes"] = object{"/seeded": object{}}
 		s.run("create", "service", "web", "--image", s.registry.push("web", "1", config), "--writer-policy", "multi", "--listen", "127.0.0.1:8080")
 		_, n, other := s.active()
-		n.cli("exec", n.containers()[0], "/busybox", "sh", "-c", "echo -n kept >/seeded/order; [ $(/busybox stat -c %a /seeded) = 755 ]")
+		n.cli("exec", n.containers()[0], "/busybox", "sh", "-c", "echo -n kept >/seeded/order; [ $(/busybox stat -c %a /seeded) = 750 ]")
 		config["Env"] = []string{"RELEASE=2"}
 		next := s.registry.push("web", "2", config)
 		s.rejects("would lack the files", "rollout", "start", "web", "--artifact", next, "--yes")
