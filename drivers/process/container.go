@@ -69,7 +69,9 @@ func (d *Driver) launchContainer(ctx context.Context, ref drivers.Ref, r record)
 	removeGroup(d.group(ref.Resource)) // that of an earlier command would be frozen instead of the container
 	var first procset.Proc
 	c.ID, first, err = d.engine.Start(ctx, engine.Launch{Dir: ref.Dir, Name: c.Name, Token: r.Launch, Env: append(env, p.Marker()), Args: append([]string{"--pull=never"}, args...)})
-	if err != nil {
+	if err != nil && ref.Spec.Process.Limits.Memory > 0 && !hasMemoryController() {
+		return fmt.Errorf("%w; without a memory controller, process.limits.memory also limits the runtime, so try a higher one", err)
+	} else if err != nil {
 		return err
 	}
 	token := r.Launch
@@ -78,16 +80,13 @@ func (d *Driver) launchContainer(ctx context.Context, ref drivers.Ref, r record)
 		d.engine.Await(ctx, c.ID)
 		return fmt.Errorf("the container exited during startup%s; %s", d.exitSuffix(ref.Resource), lastOutput(ref, r))
 	}
-	r, err = change(ctx, ref, func(r *record) error {
+	_, err = change(ctx, ref, func(r *record) error {
 		if r.Launch != token {
 			return errStartCanceled
 		}
 		r.Container, r.PID, r.Start, r.Boot = c, first.PID, first.Start, procset.BootID()
 		return nil
 	})
-	if err == nil {
-		d.servers.Starting(ctx, d.instance(ref, r), first)
-	}
 	return err
 }
 

@@ -3,6 +3,7 @@ package process
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
@@ -22,6 +23,9 @@ func (d *Driver) checkFenceable(ref drivers.Ref, r record) error {
 	if r.Container.ID == "" && !cgroupMembers(d.group(ref.Resource))[r.PID] && r.alive() {
 		return errors.New("the instance was started outside its cgroup, so a child process could escape fencing; run forestall group restart " + string(ref.Group))
 	}
+	if socket := mountedEngine(ref); socket != "" {
+		return fmt.Errorf("the container can start others through %s, and those would not be stopped; remove that volume", socket)
+	}
 	if check := d.cfg.CheckContainerGuardian; check != nil && ref.Spec.Process.Image != "" {
 		return check()
 	}
@@ -33,8 +37,8 @@ func (d *Driver) checkFenceable(ref drivers.Ref, r record) error {
 
 // instance describes the resource for the check that its server is among its processes.
 func (d *Driver) instance(ref drivers.Ref, r record) contain.Instance {
-	if p := ref.Spec.Process; r.Container.Port != 0 || p.Image != "" && !p.Container.HostNetwork { // the engine holds the published port
-		r.Port = 0
+	if r.Container.ID != "" || ref.Spec.Process.Image != "" && !r.alive() { // a daemon starts every container, so that is no evidence
+		return contain.Instance{Ref: ref, Members: func() ([]procset.Proc, error) { return nil, nil }}
 	}
 	return contain.Instance{Ref: ref, Port: r.Port, Members: func() ([]procset.Proc, error) {
 		_, all, err := d.listProcesses(ref)

@@ -279,6 +279,9 @@ func (d *Driver) Activate(ctx context.Context, ref drivers.Ref) (drivers.Result,
 // Restart implements drivers.Driver. If the instance was active, it receives the serve
 // request again.
 func (d *Driver) Restart(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
+	if ref.Spec.RunsAlone() && ref.Role == forestall.RoleStandby {
+		return drivers.Result{}, ref.Wrap("restart", fmt.Errorf("%w: a running standby would be a second writer", forestall.ErrRefused))
+	}
 	return d.serve(ctx, ref, "restart", func(r *record) bool { return r.Serving })
 }
 

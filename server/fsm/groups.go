@@ -128,6 +128,11 @@ func (t *tx) checkSpec(spec forestall.GroupSpec) forestall.FieldErrors {
 	} else if conflict {
 		bad("process.artifact", spec.Process.Artifact, fmt.Sprintf("use %s, which %s is running; to change the release, run: forestall rollout start %s --artifact", r.Artifact, r.ID, spec.ID))
 	}
+	for _, r := range t.ResourcesOf(spec.ID) {
+		if spec.RunsAlone() && !r.IsActive() && (r.Tier == forestall.Hot || r.Tier == forestall.Warm) && r.Phase != forestall.Quarantine {
+			bad("process.image", spec.Process.Image, fmt.Sprintf("the %s standby %s would be a second writer; first set tier: cold, and run forestall group standby remove %s %[2]s", r.Tier, r.ID, spec.ID))
+		}
+	}
 	t.checkListeners(spec, bad)
 	return errs
 }

@@ -30,30 +30,40 @@ func (t *tx) revise(g *forestall.Group, next forestall.GroupSpec) {
 	if !t.Has(GroupRollouts) || g.Spec.Process == nil || next.Process == nil {
 		return
 	}
-	changed := !next.Process.StartsLike(*g.Spec.Process)
+	changed := !startsLike(next, *g.Spec.Process)
 	if o, open := t.openRollout(*g); open && changed && o.State == forestall.AwaitingApproval {
 		t.end(g, o, t.Withdrawal(o.ID, "the spec has changed again"))
 	}
 	_, rolling := t.openRollout(*g)
-	inPlace := !g.Spec.RollsOutChanges() || !next.RollsOutChanges()
+	inPlace := (!g.Spec.RollsOutChanges() || !next.RollsOutChanges()) && (!restartsImage(next) || g.Spec.Release() != "")
 	down := !slices.ContainsFunc(t.ResourcesOf(next.ID), working)
 	switch v := g.Revisions; {
 	case !rolling && (inPlace || down && (changed || v.Error == "")):
 		g.Revisions = forestall.Revisions{Latest: v.Latest, Stable: v.Latest, Issued: v.Issued}
 		for _, r := range t.ResourcesOf(next.ID) {
-			if next.Process.Image != "" && next.Release() == "" && r.Artifact != "" { // it follows the spec from now on
+			if restartsImage(next) && r.Artifact != "" { // it follows the spec from now on
 				r.Artifact, r.Index = "", t.index
 				t.putResource(r)
 			}
 			t.setRevision(r, v.Latest)
 		}
 	case !changed:
-	case next.Process.StartsLike(stableProcess(*g)):
+	case startsLike(next, stableProcess(*g)):
 		setLatest(g, v.Stable)
 	default:
 		setLatest(g, v.Issued+1)
 	}
 	t.pruneRevisions(g)
+}
+
+// restartsImage reports whether the image of spec is part of a revision, which a restart in place applies.
+func restartsImage(spec forestall.GroupSpec) bool {
+	return spec.Process.Image != "" && spec.Release() == ""
+}
+
+func startsLike(spec forestall.GroupSpec, other forestall.ProcessSpec) bool {
+	p := spec.Process
+	return p.StartsLike(other) && (p.Image == "") == (other.Image == "") && (!restartsImage(spec) || p.Artifact == other.Artifact)
 }
 
 // working reports whether r is active, and has neither failed nor just been restarted after a failure.
@@ -130,12 +140,17 @@ func (t *tx) settleRevisions(g *forestall.Group, o forestall.Operation) {
 		}
 	case o.State == forestall.Succeeded && !outdated:
 		v.Stable, v.Error = v.Latest, ""
+		for _, r := range members {
+			if restartsImage(g.Spec) && r.Tier != forestall.Hot && r.Tier != forestall.Warm { // it was not running
+				t.setRevision(r, v.Stable)
+			}
+		}
 	case o.State == forestall.Succeeded, !outdated, o.GaveWayTo != "":
 	case !slices.ContainsFunc(members, working): // the old revision is no better
 	case p == nil || p.To.Revision == v.Latest:
 		v.Error = cmp.Or(o.Error, string(o.State))
 	}
-	if v.Latest != v.Stable && g.Spec.Process.StartsLike(stableProcess(*g)) { // a restart that was rolled back leaves nothing pending
+	if v.Latest != v.Stable && startsLike(g.Spec, stableProcess(*g)) { // a restart that was rolled back leaves nothing pending
 		setLatest(g, v.Stable)
 	}
 	t.pruneRevisions(g)

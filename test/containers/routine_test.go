@@ -4,8 +4,10 @@ package containers
 
 import (
 	"net/http"
+	"os"
 	"strings"
 	"testing"
+	"time"
 )
 
 func (s *site) startProtected(config object) {
@@ -68,4 +70,45 @@ func TestVolumeGetsTheFilesOfItsImageAndOutlastsIt(t *testing.T) {
 			return len(n.containers())+len(other.containers()) == 0 && n.cli("volume", "ls", "--quiet")+other.cli("volume", "ls", "--quiet") == ""
 		})
 	})
+}
+
+func TestRejectedImageIsNotUsedForRepairs(t *testing.T) {
+	t.Parallel()
+	s := startSite(t, "docker", "")
+	const text = "[ -e /shared/bad-$FORESTALL_RESOURCE ] && exit 3; " + writer
+	s.run(s.applying(s.writerSpec("first", text))...)
+	s.run(s.applying(s.writerSpec("second", "second=1; "+text))...)
+	s.run("group", "restart", "web", "--yes")
+	s.run(s.applying(s.writerSpec("broken", "exit 3"))...)
+	s.rejects("running again with its previous configuration", "group", "restart", "web", "--yes")
+	if out := s.run("group", "describe", "web"); !strings.Contains(out, "rolled back") {
+		t.Errorf("the rollback is not shown: %s", out)
+	}
+	s.untilProtection("protected", "")
+	r, n, other := s.active()
+	check(t, os.WriteFile(s.shared+"/bad-"+r.GetId(), nil, 0o644))
+	n.signal("KILL", "/busybox sh")
+	until(t, "the standby runs the last working image", func() bool { return len(other.running("/busybox sh -c second")) > 0 })
+}
+
+func TestImageDoesNotReplaceACommandThatHasARunningStandby(t *testing.T) {
+	t.Parallel()
+	s := startSite(t, "podman", "")
+	s.run(s.applying("process: {command: [/bin/busybox, httpd, -f, -p, \"${address}\"]}\n" + routed + "standbys: [{environment: west, when: {always: true}}]\n" + quick)...)
+	s.rejects("would be a second writer", s.applying(s.writerSpec("first", writer))...)
+}
+
+func TestAbandonedPullDoesNotResolveALaterRollout(t *testing.T) {
+	t.Parallel()
+	s := startSite(t, "docker", "")
+	s.run(s.applying("writer_policy: multi\nprocess: {image: \"" + s.registry.push("web", "1", script(page("first"))) + "\"}\n" + routed + probed + quick)...)
+	rollOut := []string{"rollout", "start", "web", "--artifact", s.registry.push("web", "2", script(page("stale"))), "--steps", "100", "--soak", "1s", "--yes"}
+	s.registry.host.Run("systemctl", "kill", "--signal=STOP", "registry")
+	s.rejects("pulling "+registryAddress+"/web:2 for", append(rollOut, "--timeout", "6s")...)
+	s.registry.host.Run("systemctl", "kill", "--signal=CONT", "registry")
+	until(t, "the pull has ended", func() bool { return s.nodes["east"].cli("images", "--quiet", registryAddress+"/web:2") != "" })
+	time.Sleep(2 * time.Second)
+	s.registry.push("web", "2", script(page("current")))
+	s.run(rollOut...)
+	s.untilServed("current")
 }

@@ -23,6 +23,8 @@ const (
 	// keepPull is how long the result of a pull is kept for a caller that has stopped waiting. It is
 	// also the interval at which checks repeat a failed pull.
 	keepPull = 15 * time.Second
+	// abandonAfter is the pause between two calls after which the second belongs to a new request.
+	abandonAfter = 2 * time.Second
 )
 
 // pulls holds the running and recent pulls. A pull outlives its caller, so that a large image arrives
@@ -34,7 +36,9 @@ type pulls struct {
 
 type pull struct {
 	began, ended time.Time
-	line         string // the engine's latest output
+	awaited      time.Time // when a caller last waited for it
+	abandoned    bool      // its tag may have moved before the present request
+	line         string    // the engine's latest output
 	digest       string
 	done         chan struct{}
 	err          error
@@ -51,7 +55,7 @@ func (e *Engine) start(name forestall.Image) *pull {
 	if p := all.byName[name.String()]; p != nil {
 		return p
 	}
-	p := &pull{began: time.Now(), done: make(chan struct{}), line: "waiting for the registry"}
+	p := &pull{began: time.Now(), awaited: time.Now(), done: make(chan struct{}), line: "waiting for the registry"}
 	if last != nil {
 		p.earlier = last.err
 	}
@@ -116,21 +120,29 @@ func (e *Engine) download(name forestall.Image, report func(line string)) error 
 // Pull asks the registry for an image, and waits for up to patience. It returns the digest if the engine
 // has printed it. The error wraps forestall.ErrPulling if the pull is still running.
 func (e *Engine) Pull(ctx context.Context, name forestall.Image, patience time.Duration) (digest string, _ error) {
-	p := e.start(name)
-	select {
-	case <-p.done:
-	case <-time.After(patience):
-	case <-ctx.Done():
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	for all := &e.pulls; ; {
+		p := e.start(name)
+		all.mu.Lock()
+		p.abandoned = p.abandoned || name.Digest == "" && time.Since(p.awaited) > abandonAfter
+		all.mu.Unlock()
+		select {
+		case <-p.done:
+		case <-ctx.Done():
+		}
+		all.mu.Lock()
+		if p.awaited = time.Now(); !p.ended.IsZero() && all.byName[name.String()] == p {
+			delete(all.byName, name.String()) // the tag may have moved by the next call
+		}
+		state := *p
+		all.mu.Unlock()
+		if state.ended.IsZero() {
+			return "", discovered.Progress(fmt.Sprintf("pulling %s for %v: %s", name, time.Since(state.began).Round(time.Second), state.line))
+		} else if !state.abandoned {
+			return state.digest, state.err
+		}
 	}
-	e.pulls.mu.Lock()
-	defer e.pulls.mu.Unlock()
-	if p.ended.IsZero() {
-		return "", discovered.Progress(fmt.Sprintf("pulling %s for %v: %s", name, time.Since(p.began).Round(time.Second), p.line))
-	}
-	if e.pulls.byName[name.String()] == p {
-		delete(e.pulls.byName, name.String()) // the tag may have moved by the next call
-	}
-	return p.digest, p.err
 }
 
 // Prefetch pulls a missing image in the background. It returns the error of the last attempt, or nil.

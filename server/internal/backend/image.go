@@ -40,13 +40,20 @@ func (b *Backend) ResolveImage(ctx context.Context, spec forestall.GroupSpec, pu
 	return spec, err
 }
 
-// pin returns the artifact of spec with its digest. An artifact that names one needs no node or registry.
+// pin returns the artifact of spec with its digest. An active instance's node pulls it, so that a restart
+// need not. An artifact that names its digest is accepted while no node is connected.
 func (b *Backend) pin(ctx context.Context, s fsm.State, spec forestall.GroupSpec, field string) (string, error) {
-	name := spec.Process.Artifact
-	if strings.Contains(name, "@") || !s.Has(fsm.PositiveProof) { // the state machine rejects an image before that
-		return name, nil
+	nodes := slices.DeleteFunc(hostsOf(s, spec), func(n forestall.Node) bool { return !b.replica.Agents.Connected(n.ID) })
+	for _, r := range s.ResourcesOf(spec.ID) {
+		if i := slices.IndexFunc(nodes, func(n forestall.Node) bool { return n.ID == r.Node }); i > 0 && r.IsActive() {
+			nodes[0], nodes[i] = nodes[i], nodes[0]
+		}
 	}
-	image, err := b.pull(ctx, s, hostsOf(s, spec), spec, field)
+	name, _, pinned := strings.Cut(spec.Process.Artifact, "@")
+	if pinned && len(nodes) == 0 || !s.Has(fsm.PositiveProof) { // the state machine rejects an image before that
+		return spec.Process.Artifact, nil
+	}
+	image, err := b.pull(ctx, s, nodes, spec, field)
 	return name + "@" + image.Digest, err
 }
 
@@ -75,7 +82,6 @@ func (b *Backend) pinRollout(ctx context.Context, s fsm.State, g forestall.Group
 
 // pull has the first of the nodes that can run spec pull its image. Repeated calls choose the same node.
 func (b *Backend) pull(ctx context.Context, s fsm.State, nodes []forestall.Node, spec forestall.GroupSpec, field string) (discovered.ImageState, error) {
-	nodes = slices.DeleteFunc(slices.Clone(nodes), func(n forestall.Node) bool { return !b.replica.Agents.Connected(n.ID) })
 	problem := ""
 	for _, node := range nodes[:min(len(nodes), maxImageNodes)] {
 		h := b.inventories(ctx, s, []forestall.Node{node}, discovered.Query{Pull: &spec})[0]

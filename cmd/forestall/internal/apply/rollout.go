@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/render"
@@ -24,6 +25,9 @@ func unfinishedRollout(r *forestallpb.GetGroupResponse) string {
 		return m.GetRole() == string(forestall.RoleServing) && m.GetRevision() != latest
 	}) {
 		return ""
+	}
+	if spec, err := convert.Record[forestall.GroupSpec](g.GetSpec()); err == nil && !spec.RollsOutChanges() {
+		return "" // its image changes at a restart
 	}
 	for _, o := range r.GetOperations() {
 		if o.GetProgress() != nil && o.GetEndedAt() == nil {
