@@ -81,9 +81,7 @@ func TestRejectedImageIsNotUsedForRepairs(t *testing.T) {
 	s.run("group", "restart", "web", "--yes")
 	s.run(s.applying(s.writerSpec("broken", "exit 3"))...)
 	s.rejects("running again with its previous configuration", "group", "restart", "web", "--yes")
-	if out := s.run("group", "describe", "web"); !strings.Contains(out, "rolled back") {
-		t.Errorf("the rollback is not shown: %s", out)
-	}
+	until(t, "the rollback is shown", func() bool { return strings.Contains(s.run("group", "describe", "web"), "rolled back") })
 	s.untilProtection("protected", "")
 	r, n, other := s.active()
 	check(t, os.WriteFile(s.shared+"/bad-"+r.GetId(), nil, 0o644))

@@ -6,7 +6,7 @@ deps-containers: deps-existing
 	@tools/apt-get.sh podman:podman runc:runc busybox:busybox-static pgrep:procps /usr/sbin/iptables:iptables /usr/lib/cni/bridge:containernetworking-plugins
 	@tools/unstarted.sh /usr/sbin/dockerd:docker.io:docker /usr/bin/containerd:containerd:containerd /usr/bin/docker-registry:docker-registry:docker-registry
 
-test-containers: deps-containers build ## Run, move and roll out images with Docker, Podman and a registry; follow the containers guide (root, 6 minutes)
+test-containers: deps-containers build ## Run, move and roll out images with Docker, Podman and a registry; follow the containers guide (root, 8 minutes)
 	$(CONTAINERS) -skip SecondWriter
 
 jepsen-containers: deps-containers build ## Fence a single-writer container while its daemon freezes and restarts, for ROUNDS (3) rounds (root)
