@@ -9,5 +9,5 @@ deps-containers: deps-existing
 test-containers: deps-containers build ## Run, move and roll out images with Docker, Podman and a registry; follow the containers guide (root, 8 minutes)
 	$(CONTAINERS) -skip SecondWriter
 
-jepsen-containers: deps-containers build ## Fence a single-writer container while its daemon freezes and restarts, for ROUNDS (3) rounds (root)
-	$(CONTAINERS) -run SecondWriter -seed $(SEED) -rounds $(or $(ROUNDS),3)
+jepsen-containers: deps-containers build ## Fence a single-writer container while its daemon freezes and restarts, for ROUNDS rounds (root)
+	$(CONTAINERS) -run SecondWriter -seed $(SEED) -rounds $(ROUNDS)
