@@ -113,7 +113,7 @@ func newSite(t *testing.T) *site {
 	s.Cluster, err = localcluster.Up(t.Context(), localcluster.Config{
 		Bin: bin, Dir: state, Agents: map[string]string{"h1": "east", "h2": "west"},
 		More: map[string]string{"h1": "container_engine: [\"off\"]\n"}, // discover must not call this machine's engine
-		On: func(name string) localcluster.Host { return hosts[name] },
+		On:   func(name string) localcluster.Host { return hosts[name] },
 	})
 	t.Cleanup(s.stop)
 	s.must(err)
