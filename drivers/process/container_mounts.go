@@ -137,7 +137,14 @@ func checkMounts(spec forestall.GroupSpec, image engine.Image) (missing error) {
 		}
 	}
 	for _, dir := range image.Volumes() {
-		if !spec.ScratchData && !slices.Contains(targets, filepath.Clean(dir)) {
+		if dir = filepath.Clean(dir); slices.Contains(targets, dir) {
+			continue
+		}
+		if i := slices.IndexFunc(targets, func(target string) bool { return strings.HasPrefix(dir, target+"/") }); i >= 0 {
+			return fmt.Errorf("process.container.volumes: the image's volume %s would hide that part of the mount at %s, "+
+				"and be deleted with each container; mount %[1]s too", dir, targets[i])
+		}
+		if !spec.ScratchData {
 			return fmt.Errorf("process.container.volumes: the image keeps data in %s, which would be deleted with each container; "+
 				"add ${data}/%s:%[1]s, or set scratch_data: true", dir, filepath.Base(dir))
 		}
