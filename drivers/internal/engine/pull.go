@@ -38,6 +38,7 @@ type pull struct {
 	began, ended time.Time
 	awaited      time.Time // when a caller last waited for it
 	abandoned    bool      // its tag may have moved before the present request
+	repeated     bool      // it follows an abandoned pull, and is used even if its caller is slow
 	line         string    // the engine's latest output
 	digest       string
 	done         chan struct{}
@@ -122,10 +123,11 @@ func (e *Engine) download(name forestall.Image, report func(line string)) error 
 func (e *Engine) Pull(ctx context.Context, name forestall.Image, patience time.Duration) (digest string, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	for all := &e.pulls; ; {
+	for all, repeated := &e.pulls, false; ; repeated = true {
 		p := e.start(name)
 		all.mu.Lock()
-		p.abandoned = p.abandoned || name.Digest == "" && time.Since(p.awaited) > abandonAfter
+		p.repeated = p.repeated || repeated
+		p.abandoned = p.abandoned || name.Digest == "" && !p.repeated && time.Since(p.awaited) > abandonAfter
 		all.mu.Unlock()
 		select {
 		case <-p.done:
