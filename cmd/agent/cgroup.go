@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -10,9 +11,11 @@ import (
 	"strings"
 	"sync"
 	"syscall"
+	"time"
 
 	"github.com/forestall/forestall/agent"
 	"github.com/forestall/forestall/drivers/process"
+	"github.com/forestall/forestall/internal/host/command"
 )
 
 // setUpCgroup checks the configured cgroup. Without one, an agent that systemd started uses the
@@ -99,7 +102,9 @@ func checkGuardianFencesContainers(cgroup string) error {
 		}
 		older, known := olderGuardians.Load(program.Ino)
 		if !known {
-			err := exec.Command(dir+"/exe", fencesContainers).Run()
+			ctx, cancel := context.WithTimeout(context.Background(), time.Second) // a status check waits for it
+			err := command.New(ctx, []string{dir + "/exe", fencesContainers}).Run()
+			cancel()
 			exit, _ := errors.AsType[*exec.ExitError](err)
 			if older = exit != nil && exit.Exited(); err != nil && older == false {
 				return fmt.Errorf("check the guardian's release: %w", err)
