@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
-	"strings"
 	"syscall"
 
 	"github.com/forestall/forestall/drivers"
@@ -70,7 +69,7 @@ func (d *Driver) launchContainer(ctx context.Context, ref drivers.Ref, r record)
 	removeGroup(d.group(ref.Resource)) // that of an earlier command would be frozen instead of the container
 	var first procset.Proc
 	c.ID, first, err = d.engine.Start(ctx, engine.Launch{Dir: ref.Dir, Name: c.Name, Token: r.Launch, Env: append(env, p.Marker()), Args: append([]string{"--pull=never"}, args...)})
-	if err != nil && strings.Contains(err.Error(), "memory") && ref.Spec.Process.Limits.Memory > 0 && !hasMemoryController() {
+	if err != nil && ref.Spec.Process.Limits.Memory > 0 && !hasMemoryController() {
 		return fmt.Errorf("%w; without a memory controller, process.limits.memory also limits the runtime, so try a higher one", err)
 	} else if err != nil {
 		return err
