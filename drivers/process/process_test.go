@@ -29,6 +29,7 @@ import (
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/host/procset"
 	"github.com/forestall/forestall/internal/testkit/need"
+	"github.com/forestall/forestall/internal/testkit/pidns"
 	probehttp "github.com/forestall/forestall/probes/http"
 )
 
@@ -45,6 +46,7 @@ func TestMain(m *testing.M) {
 			agent(os.Args[2:])
 		}
 	}
+	pidns.Enter()
 	os.Exit(m.Run())
 }
 
