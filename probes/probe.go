@@ -64,6 +64,7 @@ type Result struct {
 	Failure forestall.ProbeFailure // how it failed, if Verdict is Fail
 	Took    time.Duration
 	Reason  string // human-readable explanation
+	Status  int    // as in Answer
 	// Limits holds the values of a passing probe that have an upper bound, for
 	// forecasting.
 	Limits []Limit
@@ -85,6 +86,7 @@ type Probe func(ctx context.Context, t Target) Result
 type Answer struct {
 	Reason string
 	Ends   time.Time
+	Status int // an HTTP status that the probe does not accept, or 0
 	// Value returns the value of an expectation's subject, or an error if the response has
 	// none. It is nil if the probe type has no subjects.
 	Value func(subject string) (string, error)
@@ -112,7 +114,7 @@ func run(ctx context.Context, t Target, timeout time.Duration, work Work) Result
 	ctx, refused := netallow.Watch(ctx)
 	t.observer = expiry.ObserverOf(ctx)
 	a, err := callRecovering(ctx, work, t)
-	r := Result{Verdict: Pass, Took: time.Since(began), Reason: a.Reason, Ends: a.Ends}
+	r := Result{Verdict: Pass, Took: time.Since(began), Reason: a.Reason, Status: a.Status, Ends: a.Ends}
 	var kind forestall.ProbeFailure
 	switch forbidden := refused(); {
 	case err == nil:

@@ -343,7 +343,7 @@ func (p *Pipeline) ObserveProbe(id forestall.ResourceID, ps forestall.ProbeSpec,
 	if res.Verdict == probes.Fail {
 		w.intermittent(name, true)
 		r.drop(name) // the process may restart before the next pass, so discard the latency trend
-		w.add(forestall.Evidence{Signal: name, Value: 1, Failure: res.Failure, Measure: res.Took.Seconds(), Unit: "seconds", Reason: res.Reason})
+		w.add(forestall.Evidence{Signal: name, Value: 1, Failure: res.Failure, Status: res.Status, Measure: res.Took.Seconds(), Unit: "seconds", Reason: res.Reason})
 		return w.out
 	}
 	w.add(forestall.Evidence{Signal: name, Measure: res.Took.Seconds(), Unit: "seconds", Reason: res.Reason})

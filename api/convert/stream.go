@@ -25,7 +25,7 @@ func Evidence(e forestall.Evidence) *forestallpb.Evidence {
 	return &forestallpb.Evidence{
 		Resource: string(e.Resource), Signal: e.Signal, Vantage: string(e.Vantage), Value: e.Value, Cause: string(e.Cause),
 		Reason: e.Reason, Hard: e.Hard, PassedBefore: e.PassedBefore, Failure: string(e.Failure), Measure: e.Measure, Limit: e.Limit, Unit: e.Unit, ToLimit: Forecast(e.ToLimit), Signals: e.Signals, History: e.History,
-		PaceSeconds: e.PaceSeconds, At: Time(e.At), Ttl: Duration(e.TTL),
+		PaceSeconds: e.PaceSeconds, Status: int32(e.Status), At: Time(e.At), Ttl: Duration(e.TTL),
 	}
 }
 
@@ -35,7 +35,7 @@ func FromEvidence(e *forestallpb.Evidence) forestall.Evidence {
 		Resource: forestall.ResourceID(e.GetResource()), Signal: e.GetSignal(), Vantage: forestall.NodeID(e.GetVantage()), Value: e.GetValue(),
 		Cause: forestall.CauseClass(e.GetCause()), Reason: e.GetReason(), Hard: e.GetHard(), PassedBefore: e.GetPassedBefore(), Failure: forestall.ProbeFailure(e.GetFailure()), Measure: e.GetMeasure(), Limit: e.GetLimit(),
 		Unit: e.GetUnit(), ToLimit: FromForecast(e.GetToLimit()), Signals: e.GetSignals(), History: e.GetHistory(),
-		PaceSeconds: e.GetPaceSeconds(), At: FromTime(e.GetAt()), TTL: FromDuration(e.GetTtl()),
+		PaceSeconds: e.GetPaceSeconds(), Status: int(e.GetStatus()), At: FromTime(e.GetAt()), TTL: FromDuration(e.GetTtl()),
 	}
 }
 

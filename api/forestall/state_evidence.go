@@ -29,6 +29,8 @@ type Evidence struct {
 	PassedBefore bool `json:"passed_before,omitempty"`
 	// Failure is how a probe failed. It is empty for other evidence.
 	Failure ProbeFailure `json:"failure,omitempty"`
+	// Status is the HTTP status that a failing probe did not accept, or 0.
+	Status int `json:"status,omitempty"`
 	// Measure, Limit and Unit describe the measurement behind Value. A Limit of 0 means
 	// none.
 	Measure float64 `json:"measure,omitempty"`

@@ -683,6 +683,7 @@ type GroupSummary struct {
 	Instances     int32                  `protobuf:"varint,10,opt,name=instances,proto3" json:"instances,omitempty"` // The number of active instances that the spec declares.
 	Serving       int32                  `protobuf:"varint,11,opt,name=serving,proto3" json:"serving,omitempty"`     // The number of active instances that have not failed or stopped.
 	Fault         string                 `protobuf:"bytes,12,opt,name=fault,proto3" json:"fault,omitempty"`          // Why its least healthy active instance is not healthy, or a route fault of an unprotected group, or empty.
+	Diagnosis     *Diagnosis             `protobuf:"bytes,13,opt,name=diagnosis,proto3" json:"diagnosis,omitempty"`  // As in Group.diagnosis.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -806,6 +807,13 @@ func (x *GroupSummary) GetFault() string {
 		return x.Fault
 	}
 	return ""
+}
+
+func (x *GroupSummary) GetDiagnosis() *Diagnosis {
+	if x != nil {
+		return x.Diagnosis
+	}
+	return nil
 }
 
 type GetHistoryRequest struct {
@@ -1538,7 +1546,7 @@ const file_forestall_v1_console_proto_rawDesc = "" +
 	"\x06groups\x18\x01 \x03(\v2\x1a.forestall.v1.GroupSummaryR\x06groups\x12\x14\n" +
 	"\x05total\x18\x02 \x01(\x05R\x05total\x12\x12\n" +
 	"\x04down\x18\x03 \x01(\x05R\x04down\x12\x1a\n" +
-	"\bdegraded\x18\x04 \x01(\x05R\bdegraded\"\x8f\x03\n" +
+	"\bdegraded\x18\x04 \x01(\x05R\bdegraded\"\xc6\x03\n" +
 	"\fGroupSummary\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06driver\x18\x02 \x01(\tR\x06driver\x12\x14\n" +
@@ -1555,7 +1563,8 @@ const file_forestall_v1_console_proto_rawDesc = "" +
 	"\tinstances\x18\n" +
 	" \x01(\x05R\tinstances\x12\x18\n" +
 	"\aserving\x18\v \x01(\x05R\aserving\x12\x14\n" +
-	"\x05fault\x18\f \x01(\tR\x05fault\"\\\n" +
+	"\x05fault\x18\f \x01(\tR\x05fault\x125\n" +
+	"\tdiagnosis\x18\r \x01(\v2\x17.forestall.v1.DiagnosisR\tdiagnosis\"\\\n" +
 	"\x11GetHistoryRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x121\n" +
 	"\x06window\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06window\"u\n" +
@@ -1660,8 +1669,9 @@ var file_forestall_v1_console_proto_goTypes = []any{
 	(*JoinToken)(nil),                  // 28: forestall.v1.JoinToken
 	(*FailureScore)(nil),               // 29: forestall.v1.FailureScore
 	(*Protection)(nil),                 // 30: forestall.v1.Protection
-	(*GroupSpec)(nil),                  // 31: forestall.v1.GroupSpec
-	(*Policy)(nil),                     // 32: forestall.v1.Policy
+	(*Diagnosis)(nil),                  // 31: forestall.v1.Diagnosis
+	(*GroupSpec)(nil),                  // 32: forestall.v1.GroupSpec
+	(*Policy)(nil),                     // 33: forestall.v1.Policy
 }
 var file_forestall_v1_console_proto_depIdxs = []int32{
 	25, // 0: forestall.v1.GetIdentityResponse.scope:type_name -> forestall.v1.AccessScope
@@ -1672,42 +1682,43 @@ var file_forestall_v1_console_proto_depIdxs = []int32{
 	12, // 5: forestall.v1.ListGroupSummariesResponse.groups:type_name -> forestall.v1.GroupSummary
 	29, // 6: forestall.v1.GroupSummary.score:type_name -> forestall.v1.FailureScore
 	30, // 7: forestall.v1.GroupSummary.protection:type_name -> forestall.v1.Protection
-	27, // 8: forestall.v1.GetHistoryRequest.window:type_name -> google.protobuf.Duration
-	17, // 9: forestall.v1.GetHistoryResponse.series:type_name -> forestall.v1.HistorySeries
-	26, // 10: forestall.v1.GetHistoryResponse.at:type_name -> google.protobuf.Timestamp
-	27, // 11: forestall.v1.ListHistoryRequest.window:type_name -> google.protobuf.Duration
-	17, // 12: forestall.v1.ListHistoryResponse.series:type_name -> forestall.v1.HistorySeries
-	27, // 13: forestall.v1.HistorySeries.step:type_name -> google.protobuf.Duration
-	31, // 14: forestall.v1.ParseGroupDocumentResponse.spec:type_name -> forestall.v1.GroupSpec
-	24, // 15: forestall.v1.ListDriversResponse.drivers:type_name -> forestall.v1.DriverCapabilities
-	32, // 16: forestall.v1.ListDriversResponse.default_policy:type_name -> forestall.v1.Policy
-	0,  // 17: forestall.v1.Console.GetIdentity:input_type -> forestall.v1.GetIdentityRequest
-	2,  // 18: forestall.v1.Console.CreateSignInCode:input_type -> forestall.v1.CreateSignInCodeRequest
-	4,  // 19: forestall.v1.Console.SignIn:input_type -> forestall.v1.SignInRequest
-	6,  // 20: forestall.v1.Console.SignOut:input_type -> forestall.v1.SignOutRequest
-	8,  // 21: forestall.v1.Console.CreateAPIToken:input_type -> forestall.v1.CreateAPITokenRequest
-	10, // 22: forestall.v1.Console.ListGroupSummaries:input_type -> forestall.v1.ListGroupSummariesRequest
-	13, // 23: forestall.v1.Console.GetHistory:input_type -> forestall.v1.GetHistoryRequest
-	15, // 24: forestall.v1.Console.ListHistory:input_type -> forestall.v1.ListHistoryRequest
-	18, // 25: forestall.v1.Console.GetGroupDocument:input_type -> forestall.v1.GetGroupDocumentRequest
-	20, // 26: forestall.v1.Console.ParseGroupDocument:input_type -> forestall.v1.ParseGroupDocumentRequest
-	22, // 27: forestall.v1.Console.ListDrivers:input_type -> forestall.v1.ListDriversRequest
-	1,  // 28: forestall.v1.Console.GetIdentity:output_type -> forestall.v1.GetIdentityResponse
-	3,  // 29: forestall.v1.Console.CreateSignInCode:output_type -> forestall.v1.CreateSignInCodeResponse
-	5,  // 30: forestall.v1.Console.SignIn:output_type -> forestall.v1.SignInResponse
-	7,  // 31: forestall.v1.Console.SignOut:output_type -> forestall.v1.SignOutResponse
-	9,  // 32: forestall.v1.Console.CreateAPIToken:output_type -> forestall.v1.CreateAPITokenResponse
-	11, // 33: forestall.v1.Console.ListGroupSummaries:output_type -> forestall.v1.ListGroupSummariesResponse
-	14, // 34: forestall.v1.Console.GetHistory:output_type -> forestall.v1.GetHistoryResponse
-	16, // 35: forestall.v1.Console.ListHistory:output_type -> forestall.v1.ListHistoryResponse
-	19, // 36: forestall.v1.Console.GetGroupDocument:output_type -> forestall.v1.GetGroupDocumentResponse
-	21, // 37: forestall.v1.Console.ParseGroupDocument:output_type -> forestall.v1.ParseGroupDocumentResponse
-	23, // 38: forestall.v1.Console.ListDrivers:output_type -> forestall.v1.ListDriversResponse
-	28, // [28:39] is the sub-list for method output_type
-	17, // [17:28] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	31, // 8: forestall.v1.GroupSummary.diagnosis:type_name -> forestall.v1.Diagnosis
+	27, // 9: forestall.v1.GetHistoryRequest.window:type_name -> google.protobuf.Duration
+	17, // 10: forestall.v1.GetHistoryResponse.series:type_name -> forestall.v1.HistorySeries
+	26, // 11: forestall.v1.GetHistoryResponse.at:type_name -> google.protobuf.Timestamp
+	27, // 12: forestall.v1.ListHistoryRequest.window:type_name -> google.protobuf.Duration
+	17, // 13: forestall.v1.ListHistoryResponse.series:type_name -> forestall.v1.HistorySeries
+	27, // 14: forestall.v1.HistorySeries.step:type_name -> google.protobuf.Duration
+	32, // 15: forestall.v1.ParseGroupDocumentResponse.spec:type_name -> forestall.v1.GroupSpec
+	24, // 16: forestall.v1.ListDriversResponse.drivers:type_name -> forestall.v1.DriverCapabilities
+	33, // 17: forestall.v1.ListDriversResponse.default_policy:type_name -> forestall.v1.Policy
+	0,  // 18: forestall.v1.Console.GetIdentity:input_type -> forestall.v1.GetIdentityRequest
+	2,  // 19: forestall.v1.Console.CreateSignInCode:input_type -> forestall.v1.CreateSignInCodeRequest
+	4,  // 20: forestall.v1.Console.SignIn:input_type -> forestall.v1.SignInRequest
+	6,  // 21: forestall.v1.Console.SignOut:input_type -> forestall.v1.SignOutRequest
+	8,  // 22: forestall.v1.Console.CreateAPIToken:input_type -> forestall.v1.CreateAPITokenRequest
+	10, // 23: forestall.v1.Console.ListGroupSummaries:input_type -> forestall.v1.ListGroupSummariesRequest
+	13, // 24: forestall.v1.Console.GetHistory:input_type -> forestall.v1.GetHistoryRequest
+	15, // 25: forestall.v1.Console.ListHistory:input_type -> forestall.v1.ListHistoryRequest
+	18, // 26: forestall.v1.Console.GetGroupDocument:input_type -> forestall.v1.GetGroupDocumentRequest
+	20, // 27: forestall.v1.Console.ParseGroupDocument:input_type -> forestall.v1.ParseGroupDocumentRequest
+	22, // 28: forestall.v1.Console.ListDrivers:input_type -> forestall.v1.ListDriversRequest
+	1,  // 29: forestall.v1.Console.GetIdentity:output_type -> forestall.v1.GetIdentityResponse
+	3,  // 30: forestall.v1.Console.CreateSignInCode:output_type -> forestall.v1.CreateSignInCodeResponse
+	5,  // 31: forestall.v1.Console.SignIn:output_type -> forestall.v1.SignInResponse
+	7,  // 32: forestall.v1.Console.SignOut:output_type -> forestall.v1.SignOutResponse
+	9,  // 33: forestall.v1.Console.CreateAPIToken:output_type -> forestall.v1.CreateAPITokenResponse
+	11, // 34: forestall.v1.Console.ListGroupSummaries:output_type -> forestall.v1.ListGroupSummariesResponse
+	14, // 35: forestall.v1.Console.GetHistory:output_type -> forestall.v1.GetHistoryResponse
+	16, // 36: forestall.v1.Console.ListHistory:output_type -> forestall.v1.ListHistoryResponse
+	19, // 37: forestall.v1.Console.GetGroupDocument:output_type -> forestall.v1.GetGroupDocumentResponse
+	21, // 38: forestall.v1.Console.ParseGroupDocument:output_type -> forestall.v1.ParseGroupDocumentResponse
+	23, // 39: forestall.v1.Console.ListDrivers:output_type -> forestall.v1.ListDriversResponse
+	29, // [29:40] is the sub-list for method output_type
+	18, // [18:29] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_console_proto_init() }

@@ -4867,6 +4867,7 @@ type Group struct {
 	ScaledTo      int32                `protobuf:"varint,830,opt,name=scaled_to,json=scaledTo,proto3" json:"scaled_to,omitempty"`         // the instances that the load needs; 0 if those of the spec suffice
 	Load          *GroupLoad           `protobuf:"bytes,831,opt,name=load,proto3" json:"load,omitempty"`                                  // only the leader sets this, once it has seen requests
 	Unencrypted   []string             `protobuf:"bytes,850,rep,name=unencrypted,proto3" json:"unencrypted,omitempty"`                    // the group's traffic that crosses the network without TLS
+	Diagnosis     *Diagnosis           `protobuf:"bytes,870,opt,name=diagnosis,proto3" json:"diagnosis,omitempty"`                        // GetGroup only; only the leader sets this
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5198,6 +5199,13 @@ func (x *Group) GetLoad() *GroupLoad {
 func (x *Group) GetUnencrypted() []string {
 	if x != nil {
 		return x.Unencrypted
+	}
+	return nil
+}
+
+func (x *Group) GetDiagnosis() *Diagnosis {
+	if x != nil {
+		return x.Diagnosis
 	}
 	return nil
 }
@@ -6202,6 +6210,7 @@ type Evidence struct {
 	History       []float32              `protobuf:"fixed32,61,rep,packed,name=history,proto3" json:"history,omitempty"`                       // recent course of the signal, as input of the scoring model
 	PassedBefore  bool                   `protobuf:"varint,62,opt,name=passed_before,json=passedBefore,proto3" json:"passed_before,omitempty"` // the failing probe has passed from this node earlier
 	Failure       string                 `protobuf:"bytes,63,opt,name=failure,proto3" json:"failure,omitempty"`                                // how a probe failed: no_connection, no_response, busy, refused, wrong_response or inconclusive
+	Status        int32                  `protobuf:"varint,870,opt,name=status,proto3" json:"status,omitempty"`                                // the HTTP status that a failing probe did not accept
 	PaceSeconds   uint32                 `protobuf:"varint,70,opt,name=pace_seconds,json=paceSeconds,proto3" json:"pace_seconds,omitempty"`    // of a long-term forecast: the time in which the series has just risen by as much as is free; 0 if unknown
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -6354,6 +6363,13 @@ func (x *Evidence) GetFailure() string {
 		return x.Failure
 	}
 	return ""
+}
+
+func (x *Evidence) GetStatus() int32 {
+	if x != nil {
+		return x.Status
+	}
+	return 0
 }
 
 func (x *Evidence) GetPaceSeconds() uint32 {
@@ -9830,7 +9846,8 @@ type Alert struct {
 	Summary       string                 `protobuf:"bytes,5,opt,name=summary,proto3" json:"summary,omitempty"`   // description at the time the alert fired
 	Severity      string                 `protobuf:"bytes,6,opt,name=severity,proto3" json:"severity,omitempty"` // warning, critical
 	Since         *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=since,proto3" json:"since,omitempty"`
-	Ended         *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=ended,proto3" json:"ended,omitempty"` // absent while the alert is firing
+	Ended         *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=ended,proto3" json:"ended,omitempty"`       // absent while the alert is firing
+	Current       string                 `protobuf:"bytes,870,opt,name=current,proto3" json:"current,omitempty"` // like summary, with the current values; only the leader sets this
 	Index         uint64                 `protobuf:"varint,9,opt,name=index,proto3" json:"index,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -9920,6 +9937,13 @@ func (x *Alert) GetEnded() *timestamppb.Timestamp {
 		return x.Ended
 	}
 	return nil
+}
+
+func (x *Alert) GetCurrent() string {
+	if x != nil {
+		return x.Current
+	}
+	return ""
 }
 
 func (x *Alert) GetIndex() uint64 {
@@ -13077,6 +13101,365 @@ func (x *StandbyPositions) GetOffsetSize() int64 {
 	return 0
 }
 
+// Diagnosis describes a group's current state. Its first four fields answer, in this order: what do clients
+// get, why, what is Forestall doing, and what can an operator do?
+type Diagnosis struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Clients       string                 `protobuf:"bytes,1,opt,name=clients,proto3" json:"clients,omitempty"`
+	Problems      []*Problem             `protobuf:"bytes,2,rep,name=problems,proto3" json:"problems,omitempty"`                    // the most severe first; empty if nothing is wrong
+	Response      string                 `protobuf:"bytes,3,opt,name=response,proto3" json:"response,omitempty"`                    // empty if nothing is wrong and no operation runs
+	NextSteps     []*NextStep            `protobuf:"bytes,4,rep,name=next_steps,json=nextSteps,proto3" json:"next_steps,omitempty"` // the step that ends an outage comes first
+	Severity      string                 `protobuf:"bytes,5,opt,name=severity,proto3" json:"severity,omitempty"`                    // critical if clients are not served, warning, info, or empty if nothing is wrong
+	Traffic       *ClientTraffic         `protobuf:"bytes,6,opt,name=traffic,proto3" json:"traffic,omitempty"`                      // absent if no router has seen requests recently
+	Rollout       string                 `protobuf:"bytes,7,opt,name=rollout,proto3" json:"rollout,omitempty"`                      // the state of a rollout that runs or was recently rolled back, in a few words
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Diagnosis) Reset() {
+	*x = Diagnosis{}
+	mi := &file_forestall_v1_types_proto_msgTypes[129]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Diagnosis) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Diagnosis) ProtoMessage() {}
+
+func (x *Diagnosis) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[129]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Diagnosis.ProtoReflect.Descriptor instead.
+func (*Diagnosis) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{129}
+}
+
+func (x *Diagnosis) GetClients() string {
+	if x != nil {
+		return x.Clients
+	}
+	return ""
+}
+
+func (x *Diagnosis) GetProblems() []*Problem {
+	if x != nil {
+		return x.Problems
+	}
+	return nil
+}
+
+func (x *Diagnosis) GetResponse() string {
+	if x != nil {
+		return x.Response
+	}
+	return ""
+}
+
+func (x *Diagnosis) GetNextSteps() []*NextStep {
+	if x != nil {
+		return x.NextSteps
+	}
+	return nil
+}
+
+func (x *Diagnosis) GetSeverity() string {
+	if x != nil {
+		return x.Severity
+	}
+	return ""
+}
+
+func (x *Diagnosis) GetTraffic() *ClientTraffic {
+	if x != nil {
+		return x.Traffic
+	}
+	return nil
+}
+
+func (x *Diagnosis) GetRollout() string {
+	if x != nil {
+		return x.Rollout
+	}
+	return ""
+}
+
+// Problem is a fault, a forecast or a verdict, with its current values.
+type Problem struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Kind    string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`       // such as exited, probe-fails, loses-requests, forecast or rolled-back; see the alert reference
+	Subject string                 `protobuf:"bytes,2,opt,name=subject,proto3" json:"subject,omitempty"` // usually a resource
+	Node    string                 `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`
+	Name    string                 `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"` // the probe, series, check or alert that it concerns
+	Since   *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=since,proto3" json:"since,omitempty"`
+	// Those that apply of: status (HTTP), share (0 to 1), value, limit, probability (0 to 1), and within,
+	// earliest, expected and latest (seconds from now).
+	Values        map[string]float64 `protobuf:"bytes,6,rep,name=values,proto3" json:"values,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"`
+	Unit          string             `protobuf:"bytes,7,opt,name=unit,proto3" json:"unit,omitempty"`         // of value and limit
+	Headline      string             `protobuf:"bytes,8,opt,name=headline,proto3" json:"headline,omitempty"` // one short sentence
+	Detail        string             `protobuf:"bytes,9,opt,name=detail,proto3" json:"detail,omitempty"`     // the full message of the probe, driver or operation
+	Output        string             `protobuf:"bytes,10,opt,name=output,proto3" json:"output,omitempty"`    // the workload's last output, if that probably shows the cause
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Problem) Reset() {
+	*x = Problem{}
+	mi := &file_forestall_v1_types_proto_msgTypes[130]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Problem) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Problem) ProtoMessage() {}
+
+func (x *Problem) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[130]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Problem.ProtoReflect.Descriptor instead.
+func (*Problem) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{130}
+}
+
+func (x *Problem) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *Problem) GetSubject() string {
+	if x != nil {
+		return x.Subject
+	}
+	return ""
+}
+
+func (x *Problem) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *Problem) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Problem) GetSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Since
+	}
+	return nil
+}
+
+func (x *Problem) GetValues() map[string]float64 {
+	if x != nil {
+		return x.Values
+	}
+	return nil
+}
+
+func (x *Problem) GetUnit() string {
+	if x != nil {
+		return x.Unit
+	}
+	return ""
+}
+
+func (x *Problem) GetHeadline() string {
+	if x != nil {
+		return x.Headline
+	}
+	return ""
+}
+
+func (x *Problem) GetDetail() string {
+	if x != nil {
+		return x.Detail
+	}
+	return ""
+}
+
+func (x *Problem) GetOutput() string {
+	if x != nil {
+		return x.Output
+	}
+	return ""
+}
+
+// NextStep is something that an operator can do.
+type NextStep struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Text          string                 `protobuf:"bytes,1,opt,name=text,proto3" json:"text,omitempty"`
+	Command       string                 `protobuf:"bytes,2,opt,name=command,proto3" json:"command,omitempty"` // the CLI command, if there is one
+	Action        string                 `protobuf:"bytes,3,opt,name=action,proto3" json:"action,omitempty"`   // the kind of operation that it starts, or approve, logs or describe
+	Subject       string                 `protobuf:"bytes,4,opt,name=subject,proto3" json:"subject,omitempty"` // of the action: a resource, an operation or a group
+	Guard         string                 `protobuf:"bytes,5,opt,name=guard,proto3" json:"guard,omitempty"`     // the guard that it unblocks
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NextStep) Reset() {
+	*x = NextStep{}
+	mi := &file_forestall_v1_types_proto_msgTypes[131]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NextStep) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NextStep) ProtoMessage() {}
+
+func (x *NextStep) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[131]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NextStep.ProtoReflect.Descriptor instead.
+func (*NextStep) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{131}
+}
+
+func (x *NextStep) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *NextStep) GetCommand() string {
+	if x != nil {
+		return x.Command
+	}
+	return ""
+}
+
+func (x *NextStep) GetAction() string {
+	if x != nil {
+		return x.Action
+	}
+	return ""
+}
+
+func (x *NextStep) GetSubject() string {
+	if x != nil {
+		return x.Subject
+	}
+	return ""
+}
+
+func (x *NextStep) GetGuard() string {
+	if x != nil {
+		return x.Guard
+	}
+	return ""
+}
+
+// ClientTraffic is what a group's clients have got through the routers during the last seconds.
+type ClientTraffic struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Requests      float64                `protobuf:"fixed64,1,opt,name=requests,proto3" json:"requests,omitempty"` // per second
+	Errors        float64                `protobuf:"fixed64,2,opt,name=errors,proto3" json:"errors,omitempty"`     // failed requests per second
+	Stalled       int32                  `protobuf:"varint,3,opt,name=stalled,proto3" json:"stalled,omitempty"`    // open requests whose response is overdue
+	Latency       *durationpb.Duration   `protobuf:"bytes,4,opt,name=latency,proto3" json:"latency,omitempty"`     // the 95th percentile of the slowest instance
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ClientTraffic) Reset() {
+	*x = ClientTraffic{}
+	mi := &file_forestall_v1_types_proto_msgTypes[132]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClientTraffic) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClientTraffic) ProtoMessage() {}
+
+func (x *ClientTraffic) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[132]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClientTraffic.ProtoReflect.Descriptor instead.
+func (*ClientTraffic) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{132}
+}
+
+func (x *ClientTraffic) GetRequests() float64 {
+	if x != nil {
+		return x.Requests
+	}
+	return 0
+}
+
+func (x *ClientTraffic) GetErrors() float64 {
+	if x != nil {
+		return x.Errors
+	}
+	return 0
+}
+
+func (x *ClientTraffic) GetStalled() int32 {
+	if x != nil {
+		return x.Stalled
+	}
+	return 0
+}
+
+func (x *ClientTraffic) GetLatency() *durationpb.Duration {
+	if x != nil {
+		return x.Latency
+	}
+	return nil
+}
+
 var File_forestall_v1_types_proto protoreflect.FileDescriptor
 
 const file_forestall_v1_types_proto_rawDesc = "" +
@@ -13612,7 +13995,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x06Window\x12\x12\n" +
 	"\x04days\x18\x01 \x03(\tR\x04days\x12\x14\n" +
 	"\x05start\x18\x02 \x01(\tR\x05start\x12\x10\n" +
-	"\x03end\x18\x03 \x01(\tR\x03end\"\xae\x0e\n" +
+	"\x03end\x18\x03 \x01(\tR\x03end\"\xe6\x0e\n" +
 	"\x05Group\x12+\n" +
 	"\x04spec\x18\x01 \x01(\v2\x17.forestall.v1.GroupSpecR\x04spec\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x1c\n" +
@@ -13663,7 +14046,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\fdata_warning\x18\xab\x06 \x01(\tR\vdataWarning\x12\x1c\n" +
 	"\tscaled_to\x18\xbe\x06 \x01(\x05R\bscaledTo\x12,\n" +
 	"\x04load\x18\xbf\x06 \x01(\v2\x17.forestall.v1.GroupLoadR\x04load\x12!\n" +
-	"\vunencrypted\x18\xd2\x06 \x03(\tR\vunencrypted\"\xd8\x01\n" +
+	"\vunencrypted\x18\xd2\x06 \x03(\tR\vunencrypted\x126\n" +
+	"\tdiagnosis\x18\xe6\x06 \x01(\v2\x17.forestall.v1.DiagnosisR\tdiagnosis\"\xd8\x01\n" +
 	"\tGroupLoad\x12\x12\n" +
 	"\x04rate\x18\x01 \x01(\x01R\x04rate\x12\x12\n" +
 	"\x04peak\x18\x02 \x01(\x01R\x04peak\x12+\n" +
@@ -13757,7 +14141,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x12\x16\n" +
 	"\x06remedy\x18\x03 \x01(\tR\x06remedy\x12\x1a\n" +
 	"\bfailures\x18\x04 \x01(\x05R\bfailures\x12*\n" +
-	"\x02at\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\"\x96\x04\n" +
+	"\x02at\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\"\xaf\x04\n" +
 	"\bEvidence\x12\x1a\n" +
 	"\bresource\x18\x01 \x01(\tR\bresource\x12\x16\n" +
 	"\x06signal\x18\x02 \x01(\tR\x06signal\x12\x18\n" +
@@ -13776,7 +14160,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\asignals\x18< \x03(\x02R\asignals\x12\x18\n" +
 	"\ahistory\x18= \x03(\x02R\ahistory\x12#\n" +
 	"\rpassed_before\x18> \x01(\bR\fpassedBefore\x12\x18\n" +
-	"\afailure\x18? \x01(\tR\afailure\x12!\n" +
+	"\afailure\x18? \x01(\tR\afailure\x12\x17\n" +
+	"\x06status\x18\xe6\x06 \x01(\x05R\x06status\x12!\n" +
 	"\fpace_seconds\x18F \x01(\rR\vpaceSeconds\"\xf6\x01\n" +
 	"\bForecast\x121\n" +
 	"\x06median\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x06median\x12/\n" +
@@ -14124,7 +14509,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\aoutcome\x18\a \x01(\v2\x15.forestall.v1.OutcomeR\aoutcome\x12\x14\n" +
 	"\x05index\x18\b \x01(\x04R\x05index\x12\x1a\n" +
 	"\bexamples\x18\t \x01(\fR\bexamples\x124\n" +
-	"\ahorizon\x18\xfa\x01 \x01(\v2\x19.google.protobuf.DurationR\ahorizon\"\x8f\x02\n" +
+	"\ahorizon\x18\xfa\x01 \x01(\v2\x19.google.protobuf.DurationR\ahorizon\"\xaa\x02\n" +
 	"\x05Alert\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\tR\x05group\x12\x12\n" +
@@ -14133,7 +14518,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\asummary\x18\x05 \x01(\tR\asummary\x12\x1a\n" +
 	"\bseverity\x18\x06 \x01(\tR\bseverity\x120\n" +
 	"\x05since\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x120\n" +
-	"\x05ended\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\x05ended\x12\x14\n" +
+	"\x05ended\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\x05ended\x12\x19\n" +
+	"\acurrent\x18\xe6\x06 \x01(\tR\acurrent\x12\x14\n" +
 	"\x05index\x18\t \x01(\x04R\x05index\"\xb5\x01\n" +
 	"\x05Route\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x18\n" +
@@ -14442,7 +14828,42 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\breplayed\x18\x02 \x01(\v2\x16.forestall.v1.PositionR\breplayed\x120\n" +
 	"\aprimary\x18\x03 \x01(\v2\x16.forestall.v1.PositionR\aprimary\x12\x1f\n" +
 	"\voffset_size\x18\x04 \x01(\x03R\n" +
-	"offsetSizeB0Z.github.com/forestall/forestall/api/forestallpbb\x06proto3"
+	"offsetSize\"\x98\x02\n" +
+	"\tDiagnosis\x12\x18\n" +
+	"\aclients\x18\x01 \x01(\tR\aclients\x121\n" +
+	"\bproblems\x18\x02 \x03(\v2\x15.forestall.v1.ProblemR\bproblems\x12\x1a\n" +
+	"\bresponse\x18\x03 \x01(\tR\bresponse\x125\n" +
+	"\n" +
+	"next_steps\x18\x04 \x03(\v2\x16.forestall.v1.NextStepR\tnextSteps\x12\x1a\n" +
+	"\bseverity\x18\x05 \x01(\tR\bseverity\x125\n" +
+	"\atraffic\x18\x06 \x01(\v2\x1b.forestall.v1.ClientTrafficR\atraffic\x12\x18\n" +
+	"\arollout\x18\a \x01(\tR\arollout\"\xe7\x02\n" +
+	"\aProblem\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x18\n" +
+	"\asubject\x18\x02 \x01(\tR\asubject\x12\x12\n" +
+	"\x04node\x18\x03 \x01(\tR\x04node\x12\x12\n" +
+	"\x04name\x18\x04 \x01(\tR\x04name\x120\n" +
+	"\x05since\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x129\n" +
+	"\x06values\x18\x06 \x03(\v2!.forestall.v1.Problem.ValuesEntryR\x06values\x12\x12\n" +
+	"\x04unit\x18\a \x01(\tR\x04unit\x12\x1a\n" +
+	"\bheadline\x18\b \x01(\tR\bheadline\x12\x16\n" +
+	"\x06detail\x18\t \x01(\tR\x06detail\x12\x16\n" +
+	"\x06output\x18\n" +
+	" \x01(\tR\x06output\x1a9\n" +
+	"\vValuesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x01R\x05value:\x028\x01\"\x80\x01\n" +
+	"\bNextStep\x12\x12\n" +
+	"\x04text\x18\x01 \x01(\tR\x04text\x12\x18\n" +
+	"\acommand\x18\x02 \x01(\tR\acommand\x12\x16\n" +
+	"\x06action\x18\x03 \x01(\tR\x06action\x12\x18\n" +
+	"\asubject\x18\x04 \x01(\tR\asubject\x12\x14\n" +
+	"\x05guard\x18\x05 \x01(\tR\x05guard\"\x92\x01\n" +
+	"\rClientTraffic\x12\x1a\n" +
+	"\brequests\x18\x01 \x01(\x01R\brequests\x12\x16\n" +
+	"\x06errors\x18\x02 \x01(\x01R\x06errors\x12\x18\n" +
+	"\astalled\x18\x03 \x01(\x05R\astalled\x123\n" +
+	"\alatency\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\alatencyB0Z.github.com/forestall/forestall/api/forestallpbb\x06proto3"
 
 var (
 	file_forestall_v1_types_proto_rawDescOnce sync.Once
@@ -14456,7 +14877,7 @@ func file_forestall_v1_types_proto_rawDescGZIP() []byte {
 	return file_forestall_v1_types_proto_rawDescData
 }
 
-var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 142)
+var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 147)
 var file_forestall_v1_types_proto_goTypes = []any{
 	(*Environment)(nil),           // 0: forestall.v1.Environment
 	(*HostProvider)(nil),          // 1: forestall.v1.HostProvider
@@ -14587,38 +15008,43 @@ var file_forestall_v1_types_proto_goTypes = []any{
 	(*RestoreSpec)(nil),           // 126: forestall.v1.RestoreSpec
 	(*RestoreTarget)(nil),         // 127: forestall.v1.RestoreTarget
 	(*StandbyPositions)(nil),      // 128: forestall.v1.StandbyPositions
-	nil,                           // 129: forestall.v1.Node.LabelsEntry
-	nil,                           // 130: forestall.v1.MonitoringSignal.AttributesEntry
-	nil,                           // 131: forestall.v1.MonitoringAlert.LabelsEntry
-	nil,                           // 132: forestall.v1.ProcessSpec.EnvEntry
-	nil,                           // 133: forestall.v1.PostgresSpec.SettingsEntry
-	nil,                           // 134: forestall.v1.MySQLSpec.SettingsEntry
-	nil,                           // 135: forestall.v1.RedisSpec.SettingsEntry
-	nil,                           // 136: forestall.v1.ProbeSpec.OptionsEntry
-	nil,                           // 137: forestall.v1.HostSelector.LabelsEntry
-	nil,                           // 138: forestall.v1.Policy.AutonomyForEntry
-	nil,                           // 139: forestall.v1.DataState.FlushedEntry
-	nil,                           // 140: forestall.v1.Operation.WeightsEntry
-	nil,                           // 141: forestall.v1.LibvirtSpec.SizesEntry
-	(*durationpb.Duration)(nil),   // 142: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 143: google.protobuf.Timestamp
-	(*structpb.Struct)(nil),       // 144: google.protobuf.Struct
+	(*Diagnosis)(nil),             // 129: forestall.v1.Diagnosis
+	(*Problem)(nil),               // 130: forestall.v1.Problem
+	(*NextStep)(nil),              // 131: forestall.v1.NextStep
+	(*ClientTraffic)(nil),         // 132: forestall.v1.ClientTraffic
+	nil,                           // 133: forestall.v1.Node.LabelsEntry
+	nil,                           // 134: forestall.v1.MonitoringSignal.AttributesEntry
+	nil,                           // 135: forestall.v1.MonitoringAlert.LabelsEntry
+	nil,                           // 136: forestall.v1.ProcessSpec.EnvEntry
+	nil,                           // 137: forestall.v1.PostgresSpec.SettingsEntry
+	nil,                           // 138: forestall.v1.MySQLSpec.SettingsEntry
+	nil,                           // 139: forestall.v1.RedisSpec.SettingsEntry
+	nil,                           // 140: forestall.v1.ProbeSpec.OptionsEntry
+	nil,                           // 141: forestall.v1.HostSelector.LabelsEntry
+	nil,                           // 142: forestall.v1.Policy.AutonomyForEntry
+	nil,                           // 143: forestall.v1.DataState.FlushedEntry
+	nil,                           // 144: forestall.v1.Operation.WeightsEntry
+	nil,                           // 145: forestall.v1.LibvirtSpec.SizesEntry
+	nil,                           // 146: forestall.v1.Problem.ValuesEntry
+	(*durationpb.Duration)(nil),   // 147: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 148: google.protobuf.Timestamp
+	(*structpb.Struct)(nil),       // 149: google.protobuf.Struct
 }
 var file_forestall_v1_types_proto_depIdxs = []int32{
 	1,   // 0: forestall.v1.Environment.provider:type_name -> forestall.v1.HostProvider
 	2,   // 1: forestall.v1.HostProvider.sizes:type_name -> forestall.v1.HostSize
-	142, // 2: forestall.v1.HostProvider.join_timeout:type_name -> google.protobuf.Duration
-	142, // 3: forestall.v1.HostProvider.idle_timeout:type_name -> google.protobuf.Duration
+	147, // 2: forestall.v1.HostProvider.join_timeout:type_name -> google.protobuf.Duration
+	147, // 3: forestall.v1.HostProvider.idle_timeout:type_name -> google.protobuf.Duration
 	3,   // 4: forestall.v1.HostProvider.libvirt:type_name -> forestall.v1.LibvirtProvider
 	4,   // 5: forestall.v1.HostProvider.ec2:type_name -> forestall.v1.EC2Provider
-	143, // 6: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
-	143, // 7: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
+	148, // 6: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
+	148, // 7: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
 	97,  // 8: forestall.v1.Node.route_faults:type_name -> forestall.v1.RouteFault
 	60,  // 9: forestall.v1.Node.risk:type_name -> forestall.v1.NodeRisk
-	129, // 10: forestall.v1.Node.labels:type_name -> forestall.v1.Node.LabelsEntry
+	133, // 10: forestall.v1.Node.labels:type_name -> forestall.v1.Node.LabelsEntry
 	6,   // 11: forestall.v1.Node.usage:type_name -> forestall.v1.NodeUsage
 	63,  // 12: forestall.v1.Node.kept_files:type_name -> forestall.v1.KeptFiles
-	142, // 13: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
+	147, // 13: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
 	12,  // 14: forestall.v1.GroupSpec.process:type_name -> forestall.v1.ProcessSpec
 	28,  // 15: forestall.v1.GroupSpec.metrics:type_name -> forestall.v1.MetricsSpec
 	8,   // 16: forestall.v1.GroupSpec.monitoring:type_name -> forestall.v1.MonitoringSpec
@@ -14635,86 +15061,86 @@ var file_forestall_v1_types_proto_depIdxs = []int32{
 	123, // 27: forestall.v1.GroupSpec.remedies:type_name -> forestall.v1.RemedySpec
 	35,  // 28: forestall.v1.GroupSpec.hosts:type_name -> forestall.v1.HostSelector
 	33,  // 29: forestall.v1.GroupSpec.role_checks:type_name -> forestall.v1.RoleChecksSpec
-	142, // 30: forestall.v1.GroupSpec.start_timeout:type_name -> google.protobuf.Duration
+	147, // 30: forestall.v1.GroupSpec.start_timeout:type_name -> google.protobuf.Duration
 	9,   // 31: forestall.v1.MonitoringSpec.signals:type_name -> forestall.v1.MonitoringSignal
 	10,  // 32: forestall.v1.MonitoringSpec.alerts:type_name -> forestall.v1.MonitoringAlert
-	130, // 33: forestall.v1.MonitoringSignal.attributes:type_name -> forestall.v1.MonitoringSignal.AttributesEntry
-	142, // 34: forestall.v1.MonitoringSignal.interval:type_name -> google.protobuf.Duration
-	142, // 35: forestall.v1.MonitoringSignal.max_age:type_name -> google.protobuf.Duration
-	131, // 36: forestall.v1.MonitoringAlert.labels:type_name -> forestall.v1.MonitoringAlert.LabelsEntry
-	142, // 37: forestall.v1.MonitoringAlert.max_age:type_name -> google.protobuf.Duration
-	132, // 38: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
+	134, // 33: forestall.v1.MonitoringSignal.attributes:type_name -> forestall.v1.MonitoringSignal.AttributesEntry
+	147, // 34: forestall.v1.MonitoringSignal.interval:type_name -> google.protobuf.Duration
+	147, // 35: forestall.v1.MonitoringSignal.max_age:type_name -> google.protobuf.Duration
+	135, // 36: forestall.v1.MonitoringAlert.labels:type_name -> forestall.v1.MonitoringAlert.LabelsEntry
+	147, // 37: forestall.v1.MonitoringAlert.max_age:type_name -> google.protobuf.Duration
+	136, // 38: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
 	26,  // 39: forestall.v1.ProcessSpec.limits:type_name -> forestall.v1.Limits
-	142, // 40: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
+	147, // 40: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
 	27,  // 41: forestall.v1.ProcessSpec.ready:type_name -> forestall.v1.HTTPCheck
 	27,  // 42: forestall.v1.ProcessSpec.drain:type_name -> forestall.v1.HTTPCheck
 	27,  // 43: forestall.v1.ProcessSpec.serve:type_name -> forestall.v1.HTTPCheck
 	13,  // 44: forestall.v1.ProcessSpec.container:type_name -> forestall.v1.ContainerSpec
-	133, // 45: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
-	142, // 46: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
-	142, // 47: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
+	137, // 45: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
+	147, // 46: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
+	147, // 47: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
 	15,  // 48: forestall.v1.PostgresSpec.adopt:type_name -> forestall.v1.AdoptSpec
 	15,  // 49: forestall.v1.PostgresSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
 	125, // 50: forestall.v1.PostgresSpec.pgbackrest:type_name -> forestall.v1.PgBackRestSpec
 	126, // 51: forestall.v1.PostgresSpec.restore:type_name -> forestall.v1.RestoreSpec
-	134, // 52: forestall.v1.MySQLSpec.settings:type_name -> forestall.v1.MySQLSpec.SettingsEntry
-	142, // 53: forestall.v1.MySQLSpec.drain_for:type_name -> google.protobuf.Duration
-	142, // 54: forestall.v1.MySQLSpec.stop_grace:type_name -> google.protobuf.Duration
+	138, // 52: forestall.v1.MySQLSpec.settings:type_name -> forestall.v1.MySQLSpec.SettingsEntry
+	147, // 53: forestall.v1.MySQLSpec.drain_for:type_name -> google.protobuf.Duration
+	147, // 54: forestall.v1.MySQLSpec.stop_grace:type_name -> google.protobuf.Duration
 	15,  // 55: forestall.v1.MySQLSpec.adopt:type_name -> forestall.v1.AdoptSpec
 	15,  // 56: forestall.v1.MySQLSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
-	135, // 57: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
-	142, // 58: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
+	139, // 57: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
+	147, // 58: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
 	25,  // 59: forestall.v1.RedisSpec.users:type_name -> forestall.v1.RedisUser
 	18,  // 60: forestall.v1.RedisSpec.tls:type_name -> forestall.v1.RedisTLS
 	19,  // 61: forestall.v1.RedisSpec.adopt:type_name -> forestall.v1.RedisAdoptSpec
 	19,  // 62: forestall.v1.RedisSpec.adopt_replicas:type_name -> forestall.v1.RedisAdoptSpec
 	21,  // 63: forestall.v1.ExternalSpec.endpoints:type_name -> forestall.v1.ExternalEndpoint
 	22,  // 64: forestall.v1.ExternalSpec.snmp:type_name -> forestall.v1.SNMPSpec
-	142, // 65: forestall.v1.SNMPSpec.interval:type_name -> google.protobuf.Duration
+	147, // 65: forestall.v1.SNMPSpec.interval:type_name -> google.protobuf.Duration
 	24,  // 66: forestall.v1.SystemdSpec.units:type_name -> forestall.v1.SystemdUnit
-	142, // 67: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
+	147, // 67: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
 	29,  // 68: forestall.v1.MetricsSpec.limits:type_name -> forestall.v1.MetricLimit
 	27,  // 69: forestall.v1.ProbeSpec.http:type_name -> forestall.v1.HTTPCheck
-	142, // 70: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
-	142, // 71: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
-	136, // 72: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
-	142, // 73: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
-	142, // 74: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
-	142, // 75: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
+	147, // 70: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
+	147, // 71: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
+	140, // 72: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
+	147, // 73: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
+	147, // 74: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
+	147, // 75: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
 	32,  // 76: forestall.v1.ListenSpec.read_only:type_name -> forestall.v1.ReadOnlySpec
-	142, // 77: forestall.v1.ReadOnlySpec.max_lag:type_name -> google.protobuf.Duration
+	147, // 77: forestall.v1.ReadOnlySpec.max_lag:type_name -> google.protobuf.Duration
 	37,  // 78: forestall.v1.StandbyRule.when:type_name -> forestall.v1.StandbyWhen
 	38,  // 79: forestall.v1.StandbyRule.minimum:type_name -> forestall.v1.StandbyMinimum
 	35,  // 80: forestall.v1.StandbyRule.hosts:type_name -> forestall.v1.HostSelector
-	142, // 81: forestall.v1.StandbyRule.delay:type_name -> google.protobuf.Duration
-	137, // 82: forestall.v1.HostSelector.labels:type_name -> forestall.v1.HostSelector.LabelsEntry
-	142, // 83: forestall.v1.StandbyOptions.delay:type_name -> google.protobuf.Duration
-	138, // 84: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
-	142, // 85: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
+	147, // 81: forestall.v1.StandbyRule.delay:type_name -> google.protobuf.Duration
+	141, // 82: forestall.v1.HostSelector.labels:type_name -> forestall.v1.HostSelector.LabelsEntry
+	147, // 83: forestall.v1.StandbyOptions.delay:type_name -> google.protobuf.Duration
+	142, // 84: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
+	147, // 85: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
 	40,  // 86: forestall.v1.Policy.suspicion:type_name -> forestall.v1.Suspicion
-	142, // 87: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
-	142, // 88: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
+	147, // 87: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
+	147, // 88: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
 	41,  // 89: forestall.v1.Policy.on_failure:type_name -> forestall.v1.OnFailure
 	42,  // 90: forestall.v1.Policy.canary:type_name -> forestall.v1.Canary
 	43,  // 91: forestall.v1.Policy.ramp:type_name -> forestall.v1.Ramp
-	142, // 92: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
-	142, // 93: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
+	147, // 92: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
+	147, // 93: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
 	44,  // 94: forestall.v1.Policy.failback:type_name -> forestall.v1.FailbackPolicy
-	142, // 95: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
+	147, // 95: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
 	45,  // 96: forestall.v1.Policy.benefit:type_name -> forestall.v1.Benefit
 	46,  // 97: forestall.v1.Policy.windows:type_name -> forestall.v1.Window
 	46,  // 98: forestall.v1.Policy.maintenance:type_name -> forestall.v1.Window
-	142, // 99: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
-	142, // 100: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
-	142, // 101: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
-	142, // 102: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
-	142, // 103: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
+	147, // 99: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
+	147, // 100: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
+	147, // 101: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
+	147, // 102: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
+	147, // 103: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
 	7,   // 104: forestall.v1.Group.spec:type_name -> forestall.v1.GroupSpec
-	143, // 105: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
-	143, // 106: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
-	143, // 107: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
+	148, // 105: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
+	148, // 106: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
+	148, // 107: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
 	93,  // 108: forestall.v1.Group.route:type_name -> forestall.v1.Route
-	143, // 109: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
+	148, // 109: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
 	55,  // 110: forestall.v1.Group.resources:type_name -> forestall.v1.Resource
 	59,  // 111: forestall.v1.Group.scores:type_name -> forestall.v1.FailureScore
 	97,  // 112: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
@@ -14729,158 +15155,165 @@ var file_forestall_v1_types_proto_depIdxs = []int32{
 	50,  // 121: forestall.v1.Group.reads:type_name -> forestall.v1.ReadEndpoint
 	78,  // 122: forestall.v1.Group.revisions:type_name -> forestall.v1.Revisions
 	49,  // 123: forestall.v1.Group.timing:type_name -> forestall.v1.Timing
-	142, // 124: forestall.v1.Group.tolerance:type_name -> google.protobuf.Duration
-	142, // 125: forestall.v1.Group.lease:type_name -> google.protobuf.Duration
+	147, // 124: forestall.v1.Group.tolerance:type_name -> google.protobuf.Duration
+	147, // 125: forestall.v1.Group.lease:type_name -> google.protobuf.Duration
 	63,  // 126: forestall.v1.Group.kept_files:type_name -> forestall.v1.KeptFiles
 	48,  // 127: forestall.v1.Group.load:type_name -> forestall.v1.GroupLoad
-	142, // 128: forestall.v1.Timing.lease:type_name -> google.protobuf.Duration
-	142, // 129: forestall.v1.Timing.outstanding:type_name -> google.protobuf.Duration
-	143, // 130: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
-	52,  // 131: forestall.v1.Recovery.found:type_name -> forestall.v1.Found
-	142, // 132: forestall.v1.Recovery.lease:type_name -> google.protobuf.Duration
-	55,  // 133: forestall.v1.Found.resource:type_name -> forestall.v1.Resource
-	72,  // 134: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
-	72,  // 135: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
-	143, // 136: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
-	143, // 137: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
-	143, // 138: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
-	143, // 139: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
-	143, // 140: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
-	143, // 141: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
-	110, // 142: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
-	111, // 143: forestall.v1.Resource.backup:type_name -> forestall.v1.BackupState
-	112, // 144: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
-	121, // 145: forestall.v1.Resource.vm:type_name -> forestall.v1.VMInfo
-	36,  // 146: forestall.v1.Resource.standby:type_name -> forestall.v1.StandbyOptions
-	128, // 147: forestall.v1.Resource.positions:type_name -> forestall.v1.StandbyPositions
-	56,  // 148: forestall.v1.Resource.repair:type_name -> forestall.v1.RepairFailure
-	143, // 149: forestall.v1.RepairFailure.at:type_name -> google.protobuf.Timestamp
-	58,  // 150: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
-	143, // 151: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
-	142, // 152: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
-	142, // 153: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
-	142, // 154: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
-	142, // 155: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
-	142, // 156: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
-	142, // 157: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
-	143, // 158: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
-	67,  // 159: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
-	58,  // 160: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
-	142, // 161: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
-	66,  // 162: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
-	67,  // 163: forestall.v1.NodeRisk.why:type_name -> forestall.v1.Contribution
-	60,  // 164: forestall.v1.HostReport.risk:type_name -> forestall.v1.NodeRisk
-	61,  // 165: forestall.v1.HostReport.watched:type_name -> forestall.v1.WatchedSeries
-	65,  // 166: forestall.v1.HostReport.watchdog:type_name -> forestall.v1.WatchdogCheck
-	143, // 167: forestall.v1.KeptFiles.since:type_name -> google.protobuf.Timestamp
-	63,  // 168: forestall.v1.KeptReport.files:type_name -> forestall.v1.KeptFiles
-	143, // 169: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
-	71,  // 170: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
-	70,  // 171: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
-	112, // 172: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
-	121, // 173: forestall.v1.Observed.vm:type_name -> forestall.v1.VMInfo
-	128, // 174: forestall.v1.Observed.granted:type_name -> forestall.v1.StandbyPositions
-	111, // 175: forestall.v1.Observed.backup:type_name -> forestall.v1.BackupState
-	69,  // 176: forestall.v1.Observed.checksums:type_name -> forestall.v1.ChecksumState
-	143, // 177: forestall.v1.ChecksumState.reset_at:type_name -> google.protobuf.Timestamp
-	143, // 178: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
-	73,  // 179: forestall.v1.DataState.received:type_name -> forestall.v1.Position
-	73,  // 180: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
-	142, // 181: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
-	72,  // 182: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
-	139, // 183: forestall.v1.DataState.flushed:type_name -> forestall.v1.DataState.FlushedEntry
-	143, // 184: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
-	82,  // 185: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
-	93,  // 186: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
-	143, // 187: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
-	143, // 188: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
-	83,  // 189: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
-	140, // 190: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
-	73,  // 191: forestall.v1.Operation.final:type_name -> forestall.v1.Position
-	80,  // 192: forestall.v1.Operation.manual:type_name -> forestall.v1.ManualFailover
-	81,  // 193: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
-	142, // 194: forestall.v1.Operation.horizon:type_name -> google.protobuf.Duration
-	127, // 195: forestall.v1.Operation.target:type_name -> forestall.v1.RestoreTarget
-	76,  // 196: forestall.v1.Operation.progress:type_name -> forestall.v1.RolloutProgress
-	75,  // 197: forestall.v1.Operation.checks:type_name -> forestall.v1.CanaryCheck
-	77,  // 198: forestall.v1.RolloutProgress.from:type_name -> forestall.v1.Version
-	77,  // 199: forestall.v1.RolloutProgress.to:type_name -> forestall.v1.Version
-	79,  // 200: forestall.v1.Revisions.earlier:type_name -> forestall.v1.Revision
-	7,   // 201: forestall.v1.Revision.spec:type_name -> forestall.v1.GroupSpec
-	142, // 202: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
-	142, // 203: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
-	46,  // 204: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
-	143, // 205: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
-	143, // 206: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
-	142, // 207: forestall.v1.StepRecord.paused:type_name -> google.protobuf.Duration
-	142, // 208: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
-	143, // 209: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
-	143, // 210: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
-	85,  // 211: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
-	144, // 212: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
-	83,  // 213: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
-	142, // 214: forestall.v1.Decision.horizon:type_name -> google.protobuf.Duration
-	143, // 215: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
-	143, // 216: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
-	143, // 217: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
-	143, // 218: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
-	143, // 219: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
-	89,  // 220: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
-	90,  // 221: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
-	90,  // 222: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
-	143, // 223: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
-	83,  // 224: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
-	142, // 225: forestall.v1.Alarm.horizon:type_name -> google.protobuf.Duration
-	143, // 226: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
-	143, // 227: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
-	31,  // 228: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
-	94,  // 229: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
-	143, // 230: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
-	98,  // 231: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
-	96,  // 232: forestall.v1.RouterStatus.reads:type_name -> forestall.v1.ReadStatus
-	99,  // 233: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
-	142, // 234: forestall.v1.EndpointStatus.longest_wait:type_name -> google.protobuf.Duration
-	142, // 235: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
-	101, // 236: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
-	143, // 237: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
-	144, // 238: forestall.v1.Event.object:type_name -> google.protobuf.Struct
-	142, // 239: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
-	143, // 240: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	143, // 241: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	107, // 242: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
-	115, // 243: forestall.v1.JoinToken.scope:type_name -> forestall.v1.AccessScope
-	143, // 244: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
-	143, // 245: forestall.v1.Protection.checked_at:type_name -> google.protobuf.Timestamp
-	109, // 246: forestall.v1.Protection.environment:type_name -> forestall.v1.ProtectionLevel
-	143, // 247: forestall.v1.ProtectionLevel.checked_at:type_name -> google.protobuf.Timestamp
-	142, // 248: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
-	143, // 249: forestall.v1.BackupState.last_backup:type_name -> google.protobuf.Timestamp
-	143, // 250: forestall.v1.BackupState.due:type_name -> google.protobuf.Timestamp
-	143, // 251: forestall.v1.BackupState.last_archived:type_name -> google.protobuf.Timestamp
-	143, // 252: forestall.v1.BackupState.failing_since:type_name -> google.protobuf.Timestamp
-	113, // 253: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
-	116, // 254: forestall.v1.AccessScope.roles:type_name -> forestall.v1.RoleBinding
-	118, // 255: forestall.v1.LibvirtSpec.adopt:type_name -> forestall.v1.LibvirtAdopt
-	141, // 256: forestall.v1.LibvirtSpec.sizes:type_name -> forestall.v1.LibvirtSpec.SizesEntry
-	142, // 257: forestall.v1.LibvirtSpec.stop_grace:type_name -> google.protobuf.Duration
-	120, // 258: forestall.v1.LibvirtSpec.migration:type_name -> forestall.v1.MigrationSpec
-	142, // 259: forestall.v1.LibvirtSpec.reset_after:type_name -> google.protobuf.Duration
-	142, // 260: forestall.v1.MigrationSpec.timeout:type_name -> google.protobuf.Duration
-	142, // 261: forestall.v1.MigrationSpec.max_downtime:type_name -> google.protobuf.Duration
-	142, // 262: forestall.v1.RemedySpec.timeout:type_name -> google.protobuf.Duration
-	143, // 263: forestall.v1.RemedyAttempt.at:type_name -> google.protobuf.Timestamp
-	125, // 264: forestall.v1.RestoreSpec.from:type_name -> forestall.v1.PgBackRestSpec
-	127, // 265: forestall.v1.RestoreSpec.target:type_name -> forestall.v1.RestoreTarget
-	73,  // 266: forestall.v1.StandbyPositions.required:type_name -> forestall.v1.Position
-	73,  // 267: forestall.v1.StandbyPositions.replayed:type_name -> forestall.v1.Position
-	73,  // 268: forestall.v1.StandbyPositions.primary:type_name -> forestall.v1.Position
-	73,  // 269: forestall.v1.DataState.FlushedEntry.value:type_name -> forestall.v1.Position
-	119, // 270: forestall.v1.LibvirtSpec.SizesEntry.value:type_name -> forestall.v1.VMSize
-	271, // [271:271] is the sub-list for method output_type
-	271, // [271:271] is the sub-list for method input_type
-	271, // [271:271] is the sub-list for extension type_name
-	271, // [271:271] is the sub-list for extension extendee
-	0,   // [0:271] is the sub-list for field type_name
+	129, // 128: forestall.v1.Group.diagnosis:type_name -> forestall.v1.Diagnosis
+	147, // 129: forestall.v1.Timing.lease:type_name -> google.protobuf.Duration
+	147, // 130: forestall.v1.Timing.outstanding:type_name -> google.protobuf.Duration
+	148, // 131: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
+	52,  // 132: forestall.v1.Recovery.found:type_name -> forestall.v1.Found
+	147, // 133: forestall.v1.Recovery.lease:type_name -> google.protobuf.Duration
+	55,  // 134: forestall.v1.Found.resource:type_name -> forestall.v1.Resource
+	72,  // 135: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
+	72,  // 136: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
+	148, // 137: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
+	148, // 138: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
+	148, // 139: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
+	148, // 140: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
+	148, // 141: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
+	148, // 142: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
+	110, // 143: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
+	111, // 144: forestall.v1.Resource.backup:type_name -> forestall.v1.BackupState
+	112, // 145: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
+	121, // 146: forestall.v1.Resource.vm:type_name -> forestall.v1.VMInfo
+	36,  // 147: forestall.v1.Resource.standby:type_name -> forestall.v1.StandbyOptions
+	128, // 148: forestall.v1.Resource.positions:type_name -> forestall.v1.StandbyPositions
+	56,  // 149: forestall.v1.Resource.repair:type_name -> forestall.v1.RepairFailure
+	148, // 150: forestall.v1.RepairFailure.at:type_name -> google.protobuf.Timestamp
+	58,  // 151: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
+	148, // 152: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
+	147, // 153: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
+	147, // 154: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
+	147, // 155: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
+	147, // 156: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
+	147, // 157: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
+	147, // 158: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
+	148, // 159: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
+	67,  // 160: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
+	58,  // 161: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
+	147, // 162: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
+	66,  // 163: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
+	67,  // 164: forestall.v1.NodeRisk.why:type_name -> forestall.v1.Contribution
+	60,  // 165: forestall.v1.HostReport.risk:type_name -> forestall.v1.NodeRisk
+	61,  // 166: forestall.v1.HostReport.watched:type_name -> forestall.v1.WatchedSeries
+	65,  // 167: forestall.v1.HostReport.watchdog:type_name -> forestall.v1.WatchdogCheck
+	148, // 168: forestall.v1.KeptFiles.since:type_name -> google.protobuf.Timestamp
+	63,  // 169: forestall.v1.KeptReport.files:type_name -> forestall.v1.KeptFiles
+	148, // 170: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
+	71,  // 171: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
+	70,  // 172: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
+	112, // 173: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
+	121, // 174: forestall.v1.Observed.vm:type_name -> forestall.v1.VMInfo
+	128, // 175: forestall.v1.Observed.granted:type_name -> forestall.v1.StandbyPositions
+	111, // 176: forestall.v1.Observed.backup:type_name -> forestall.v1.BackupState
+	69,  // 177: forestall.v1.Observed.checksums:type_name -> forestall.v1.ChecksumState
+	148, // 178: forestall.v1.ChecksumState.reset_at:type_name -> google.protobuf.Timestamp
+	148, // 179: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
+	73,  // 180: forestall.v1.DataState.received:type_name -> forestall.v1.Position
+	73,  // 181: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
+	147, // 182: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
+	72,  // 183: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
+	143, // 184: forestall.v1.DataState.flushed:type_name -> forestall.v1.DataState.FlushedEntry
+	148, // 185: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
+	82,  // 186: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
+	93,  // 187: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
+	148, // 188: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
+	148, // 189: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
+	83,  // 190: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
+	144, // 191: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
+	73,  // 192: forestall.v1.Operation.final:type_name -> forestall.v1.Position
+	80,  // 193: forestall.v1.Operation.manual:type_name -> forestall.v1.ManualFailover
+	81,  // 194: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
+	147, // 195: forestall.v1.Operation.horizon:type_name -> google.protobuf.Duration
+	127, // 196: forestall.v1.Operation.target:type_name -> forestall.v1.RestoreTarget
+	76,  // 197: forestall.v1.Operation.progress:type_name -> forestall.v1.RolloutProgress
+	75,  // 198: forestall.v1.Operation.checks:type_name -> forestall.v1.CanaryCheck
+	77,  // 199: forestall.v1.RolloutProgress.from:type_name -> forestall.v1.Version
+	77,  // 200: forestall.v1.RolloutProgress.to:type_name -> forestall.v1.Version
+	79,  // 201: forestall.v1.Revisions.earlier:type_name -> forestall.v1.Revision
+	7,   // 202: forestall.v1.Revision.spec:type_name -> forestall.v1.GroupSpec
+	147, // 203: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
+	147, // 204: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
+	46,  // 205: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
+	148, // 206: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
+	148, // 207: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
+	147, // 208: forestall.v1.StepRecord.paused:type_name -> google.protobuf.Duration
+	147, // 209: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
+	148, // 210: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
+	148, // 211: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
+	85,  // 212: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
+	149, // 213: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
+	83,  // 214: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
+	147, // 215: forestall.v1.Decision.horizon:type_name -> google.protobuf.Duration
+	148, // 216: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
+	148, // 217: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
+	148, // 218: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
+	148, // 219: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
+	148, // 220: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
+	89,  // 221: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
+	90,  // 222: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
+	90,  // 223: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
+	148, // 224: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
+	83,  // 225: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
+	147, // 226: forestall.v1.Alarm.horizon:type_name -> google.protobuf.Duration
+	148, // 227: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
+	148, // 228: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
+	31,  // 229: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
+	94,  // 230: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
+	148, // 231: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
+	98,  // 232: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
+	96,  // 233: forestall.v1.RouterStatus.reads:type_name -> forestall.v1.ReadStatus
+	99,  // 234: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
+	147, // 235: forestall.v1.EndpointStatus.longest_wait:type_name -> google.protobuf.Duration
+	147, // 236: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
+	101, // 237: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
+	148, // 238: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
+	149, // 239: forestall.v1.Event.object:type_name -> google.protobuf.Struct
+	147, // 240: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
+	148, // 241: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	148, // 242: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	107, // 243: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
+	115, // 244: forestall.v1.JoinToken.scope:type_name -> forestall.v1.AccessScope
+	148, // 245: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
+	148, // 246: forestall.v1.Protection.checked_at:type_name -> google.protobuf.Timestamp
+	109, // 247: forestall.v1.Protection.environment:type_name -> forestall.v1.ProtectionLevel
+	148, // 248: forestall.v1.ProtectionLevel.checked_at:type_name -> google.protobuf.Timestamp
+	147, // 249: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
+	148, // 250: forestall.v1.BackupState.last_backup:type_name -> google.protobuf.Timestamp
+	148, // 251: forestall.v1.BackupState.due:type_name -> google.protobuf.Timestamp
+	148, // 252: forestall.v1.BackupState.last_archived:type_name -> google.protobuf.Timestamp
+	148, // 253: forestall.v1.BackupState.failing_since:type_name -> google.protobuf.Timestamp
+	113, // 254: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
+	116, // 255: forestall.v1.AccessScope.roles:type_name -> forestall.v1.RoleBinding
+	118, // 256: forestall.v1.LibvirtSpec.adopt:type_name -> forestall.v1.LibvirtAdopt
+	145, // 257: forestall.v1.LibvirtSpec.sizes:type_name -> forestall.v1.LibvirtSpec.SizesEntry
+	147, // 258: forestall.v1.LibvirtSpec.stop_grace:type_name -> google.protobuf.Duration
+	120, // 259: forestall.v1.LibvirtSpec.migration:type_name -> forestall.v1.MigrationSpec
+	147, // 260: forestall.v1.LibvirtSpec.reset_after:type_name -> google.protobuf.Duration
+	147, // 261: forestall.v1.MigrationSpec.timeout:type_name -> google.protobuf.Duration
+	147, // 262: forestall.v1.MigrationSpec.max_downtime:type_name -> google.protobuf.Duration
+	147, // 263: forestall.v1.RemedySpec.timeout:type_name -> google.protobuf.Duration
+	148, // 264: forestall.v1.RemedyAttempt.at:type_name -> google.protobuf.Timestamp
+	125, // 265: forestall.v1.RestoreSpec.from:type_name -> forestall.v1.PgBackRestSpec
+	127, // 266: forestall.v1.RestoreSpec.target:type_name -> forestall.v1.RestoreTarget
+	73,  // 267: forestall.v1.StandbyPositions.required:type_name -> forestall.v1.Position
+	73,  // 268: forestall.v1.StandbyPositions.replayed:type_name -> forestall.v1.Position
+	73,  // 269: forestall.v1.StandbyPositions.primary:type_name -> forestall.v1.Position
+	130, // 270: forestall.v1.Diagnosis.problems:type_name -> forestall.v1.Problem
+	131, // 271: forestall.v1.Diagnosis.next_steps:type_name -> forestall.v1.NextStep
+	132, // 272: forestall.v1.Diagnosis.traffic:type_name -> forestall.v1.ClientTraffic
+	148, // 273: forestall.v1.Problem.since:type_name -> google.protobuf.Timestamp
+	146, // 274: forestall.v1.Problem.values:type_name -> forestall.v1.Problem.ValuesEntry
+	147, // 275: forestall.v1.ClientTraffic.latency:type_name -> google.protobuf.Duration
+	73,  // 276: forestall.v1.DataState.FlushedEntry.value:type_name -> forestall.v1.Position
+	119, // 277: forestall.v1.LibvirtSpec.SizesEntry.value:type_name -> forestall.v1.VMSize
+	278, // [278:278] is the sub-list for method output_type
+	278, // [278:278] is the sub-list for method input_type
+	278, // [278:278] is the sub-list for extension type_name
+	278, // [278:278] is the sub-list for extension extendee
+	0,   // [0:278] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_types_proto_init() }
@@ -14897,7 +15330,7 @@ func file_forestall_v1_types_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forestall_v1_types_proto_rawDesc), len(file_forestall_v1_types_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   142,
+			NumMessages:   147,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -111,7 +111,7 @@ func (l limitedRole) covers(req proto.Message) bool {
 		return textOf(r, "group") == "" || l.group(textOf(r, "group"))
 	case *forestallpb.GetGroupRequest, *forestallpb.GetGroupDocumentRequest, *forestallpb.DeleteGroupRequest, *forestallpb.AcceptGroupRequest:
 		return l.group(textOf(r, "id"))
-	case *forestallpb.GetHistoryRequest, *forestallpb.GetLogsRequest, *forestallpb.ListProbeResultsRequest:
+	case *forestallpb.GetHistoryRequest, *forestallpb.GetLogsRequest, *forestallpb.ListProbeResultsRequest, *forestallpb.GetIncidentRequest:
 		return l.group(textOf(r, "group"))
 	case *forestallpb.ListSecretsRequest:
 		return r.GetGroup() == "" || l.group(r.GetGroup())

@@ -54,7 +54,9 @@ func work(ctx context.Context, t probes.Target) (probes.Answer, error) {
 		return out, err
 	}
 	a, summary, err := request(ctx, t.Endpoint(), sender{host, authorization}, check, secure)
-	out.Reason, out.Value = summary, a.value
+	if out.Reason, out.Value = summary, a.value; !check.Accepts(a.status) {
+		out.Status = a.status
+	}
 	return out, err
 }
 

@@ -33,6 +33,7 @@ func (s *Store) classifyProbes(r *resource, seen *scheduler.Observation, now tim
 		default:
 			if seen.FailureWhy == "" || slices.Index(failureOrder, e.Failure) > slices.Index(failureOrder, seen.Failure) {
 				seen.Failure, seen.FailureWhy = e.Failure, describeProbe(e)
+				seen.FailingProbe, seen.FailureStatus = strings.TrimPrefix(e.Signal, "probe."), e.Status
 			}
 			// A firewall can refuse another node's connections, so that counts only after the tolerance.
 			own := e.Vantage == r.owner

@@ -40,6 +40,9 @@ type Observation struct {
 	// Failure is the most specific way in which the probes fail, and FailureWhy describes it.
 	Failure    forestall.ProbeFailure `json:"failure,omitempty"`
 	FailureWhy string                 `json:"failure_why,omitempty"`
+	// FailingProbe is the probe that fails in that way, and FailureStatus the HTTP status that it got, if any.
+	FailingProbe  string `json:"failing_probe,omitempty"`
+	FailureStatus int    `json:"failure_status,omitempty"`
 	// ErrorsSince is since when a probe that has passed before, or the clients, get definite errors.
 	ErrorsSince time.Time `json:"errors_since,omitzero"`
 	// SilentSince is FailingSince, or the last sign of life or passing probe if that is later.

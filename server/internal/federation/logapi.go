@@ -32,7 +32,7 @@ func (l *logReplica) newAPIServer() *grpc.Server {
 // crossSiteMethods are the calls that the federation log answers.
 var crossSiteMethods = strings.Fields(`
 	GetStatus ListEnvironments ListNodes GetNode ListServers TransferLeadership RaiseFeatureVersion ListEvents Watch Renew
-	ListGroups GetGroup ApplyGroup DeleteGroup ListGroupSummaries GetGroupDocument GetHistory ListResources GetResource GetLogs ListProbeResults
+	ListGroups GetGroup ApplyGroup DeleteGroup ListGroupSummaries GetGroupDocument GetHistory ListResources GetResource GetLogs ListProbeResults GetIncident
 	StartOperation ListOperations GetOperation ApproveOperation PauseOperation CancelOperation MarkOutcome
 	StartEnvironmentMove GetEnvironmentMove ListEnvironmentMoves CancelEnvironmentMove
 	Plan Explain ListDecisions ListHolds SetHold LiftHold ClearStorm AcceptGroup ListModels GetModel AddModel PromoteModel DemoteModel`)
