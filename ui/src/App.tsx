@@ -13,6 +13,7 @@ import { Operations, Rollouts } from "./pages/Operations";
 import { SingleSignOn } from "./security/SingleSignOn";
 
 const GroupPage = lazy(() => import("./group/GroupPage"));
+const IncidentPage = lazy(() => import("./incident/IncidentPage"));
 const OperationPage = lazy(() => import("./pages/OperationPage"));
 const Nodes = lazy(() => import("./fleet/Nodes"));
 const NodePage = lazy(() => import("./fleet/NodePage"));
@@ -46,6 +47,7 @@ export function App({ signInError }: { signInError?: string }) {
                     <EditorPage />
                   </Route>
                   <Route path="/groups/:id/edit">{({ id }) => <EditorPage key={id} id={id} />}</Route>
+                  <Route path="/groups/:id/incident">{({ id }) => <IncidentPage key={id} id={id} />}</Route>
                   <Route path="/groups/:id">{({ id }) => <GroupPage key={id} id={id} />}</Route>
                   <Route path="/operations/:id">{({ id }) => <OperationPage key={id} id={id} />}</Route>
                   <Route path="/forecast" component={ForecastPage} />

@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { stringify } from "yaml";
+import { readDiagnosis, readIncident } from "./diagnosis.js";
 import { findFailingGroup } from "./overview.js";
 
 // The service crashes with a stack trace as soon as the file named by its last argument exists.
@@ -44,8 +45,11 @@ export async function readCrashedServiceLog(ui) {
   await see('Error: no such table: "orders"', panel("Logs"));
   await see("Failing", panel("Probes"));
   await page.locator(".notice samp", { hasText: 'no such table: "orders"' }).first().waitFor();
-  await see("Failed, not serving", panel("Traffic"));
-  await findFailingGroup(ui, "billing", /billing-1: .*(exit|refused|no such table)/);
+  await see("Failed, not serving", panel("Traffic shares"));
+  const cause = /billing-1 exited with status 1/;
+  await findFailingGroup(ui, "billing", cause);
+  await readDiagnosis(ui, cause, "Review the restart");
+  await readIncident(ui, "billing", cause);
   const selected = page.waitForResponse(/\/logs\?resource=billing-1&tail=1000/);
   await field("Log of").selectOption("billing-1");
   await field("Log length").selectOption("1000");
@@ -63,6 +67,6 @@ export async function readCrashedServiceLog(ui) {
   assert.match(await cli("group describe billing"), /not serving: failed/);
 
   await rm(trigger);
-  await link("Review the restart", page.getByRole("alert")).click();
+  await link("Review the restart", panel("Diagnosis")).click();
   await confirm("Restart");
 }

@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { desktop, phone } from "./browser.js";
+import { readDiagnosis } from "./diagnosis.js";
 
 /** Finds a group that is down and its cause on the overview's first screen, at both widths, and opens the group. */
 export async function findFailingGroup({ page, visit, link, panel, resize, onFirstScreen, inspect }, id, cause) {
@@ -11,7 +12,8 @@ export async function findFailingGroup({ page, visit, link, panel, resize, onFir
       await onFirstScreen(part);
   }
   assert.deepEqual(await row.locator(".status").allInnerTexts(), ["Down"]);
-  await onFirstScreen(panel("Top alerts").getByText("Group down"));
+  await onFirstScreen(panel("Alerts").getByText("Group down"));
+  assert.equal(await page.getByText("Group down").count(), 1);
   await inspect(`overview-${id}-down`);
   await link(id, row).click();
 }
@@ -22,23 +24,34 @@ export async function browseManyGroups(ui) {
   const [status, { group }, summaries] = await Promise.all(
     ["status", "groups/shop", "group-summaries"].map((path) => get(`/v1/${path}`)),
   );
-  const fault = "shop-1: probe page returned <b>503</b>";
+  const cause = "shop-1 returns <b>503</b> to its health check";
+  const diagnosis = {
+    severity: "critical",
+    clients: "All requests fail.",
+    problems: [{ headline: cause, output: "⟦first | <i>last</i> line⟧", detail: "the full message" }],
+    response: "It waits for an operator.",
+    next_steps: [{ text: "Restart shop-1.", command: "forestall group restart shop", action: "restart" }],
+    traffic: { requests: 40, errors: 40 },
+  };
+  const healthy = { traffic: { requests: 120 } };
   const trouble = [
-    { id: "shop", state: "Failed", serving: 0, fault },
-    { state: "Failed", serving: 2, fault: "service-1-2: the process exited with status 137" },
+    { id: "shop", state: "Failed", serving: 0, fault: "an outdated fault", diagnosis },
+    { state: "Failed", serving: 2, fault: "service-1-2: the fault from an older leader", diagnosis: undefined },
     { serving: 1 },
     {
       state: "Degraded",
-      fault: "service-3-1: an outdated forecast",
-      score: { resource: "service-3-1", percent: 70, to_failure: {}, why: [{ reason: "memory is full in 2m" }] },
+      fault: "degraded",
+      diagnosis: { severity: "warning", problems: [{ headline: "service-3-1 is busy" }] },
     },
     { score: { percent: 55, why: [{ signal: "probe.page.failures.forecast" }] } },
+    { diagnosis: { ...healthy, rollout: "v2 at 5 %" } },
   ];
   const groups = Array.from({ length: 200 }, (_, i) => ({
     ...summaries.groups[0],
     id: `service-${i}`,
     state: "Active",
     fault: undefined,
+    diagnosis: healthy,
     score: {},
     instances: 3,
     serving: 3,
@@ -55,7 +68,15 @@ export async function browseManyGroups(ui) {
     status: () => ({
       ...status,
       groups: 200,
-      alert_list: [{ name: "GroupDown", group: "shop", severity: "critical", summary: fault }],
+      alert_list: [
+        {
+          name: "GroupDown",
+          group: "shop",
+          severity: "critical",
+          summary: "an outdated summary",
+          current: "shop is down",
+        },
+      ],
     }),
     "group-summaries?*": (query) => ({
       groups: groups.slice(0, Number(query.get("page_size"))),
@@ -66,6 +87,7 @@ export async function browseManyGroups(ui) {
     "groups/shop": () => ({
       group: {
         ...group,
+        diagnosis,
         state: "Active",
         instances: 3,
         serving: 3,
@@ -85,17 +107,21 @@ export async function browseManyGroups(ui) {
   await see("2 of 3");
   const statuses = await panel("Groups by risk").locator(".status").allInnerTexts();
   assert.deepEqual(statuses.slice(0, 6), ["Down", "Degraded", "Degraded", "Degraded", "At risk", "Healthy"]);
-  assert.match(await panel("Groups by risk").innerText(), /service-3-1: memory is full in 2m/);
+  for (const text of ["Next: Restart shop-1.", "100% errors", "120/s", "from an older leader", "Rollout: v2 at 5 %"])
+    await see(text, panel("Groups by risk"));
+  await see("shop is down", panel("Alerts"));
   await ui.resize(phone);
   await ui.onFirstScreen(ui.link("service-3", panel("Groups by risk")));
-  await findFailingGroup(ui, "shop", fault);
+  await findFailingGroup(ui, "shop", cause);
+  await readDiagnosis(ui, cause, "Review the restart");
+  await see("<i>last</i> line", panel("Diagnosis").locator("samp"));
 
   await see("3 of 3 serving");
   for (const text of ["Release v2", "Recent restarts: 2"]) await see(text, panel("Instances"));
-  await see("33%", panel("Traffic"));
+  await see("33%", panel("Traffic shares"));
   await see("Quarantine", panel("Instances").getByRole("row").last());
-  await see("All active instances are healthy", panel("Explanation"));
-  assert.ok(await page.getByText("an outdated forecast").isHidden());
+  for (const text of ["an outdated forecast", "the full message"])
+    assert.ok(await page.getByText(text).isHidden(), text);
   await capture("group-instances");
   await page.unrouteAll({ behavior: "wait" });
   await page.reload();

@@ -48,7 +48,7 @@ try {
     console.error(`the Failure Score has reached ${percent} of 60`);
   }
   const metrics = page.locator('section[aria-label="Contributing metrics"]');
-  await metrics.getByText("Reaches the limit in").first().waitFor();
+  await metrics.getByText("at this rate").first().waitFor();
   const { y, height } = await metrics.boundingBox();
   await page.screenshot({
     path: join(bin, "../docs/images/protected-group.png"),

@@ -48,7 +48,6 @@ export async function scaleAndStopService({
   await see("Clients cannot reach the service", dialog());
   assert.equal((await stored()).state, undefined);
   await submit("Stop");
-  await see("The spec stops this group", panel("Explanation"));
   await page.locator("h1 + .status").filter({ hasText: "Stopped" }).waitFor();
   assert.equal(await button("Switchover").count(), 0);
   await inspect("group-stopped");

@@ -56,7 +56,10 @@ test("web UI against a real cluster", async (t) => {
 
   await step("the forecast shows the hosts before there is any group", async () => {
     await see(/^Node /, panel("Forecast"));
-    await panel("Forecast").getByRole("link", { name: "Show charts" }).click();
+    await panel("Forecast").getByRole("link", { name: "Show all" }).click();
+    const row = field("Steady series").getByRole("row", { name: "Node east-1" }).first();
+    await see("Too new", row);
+    await row.locator("summary").click();
     await page.getByRole("img", { name: "of Node east-1 over time" }).first().locator("canvas").waitFor();
     await see("set monitoring.prometheus");
     await see("No forecast has been checked yet", panel("Accuracy"));
@@ -130,6 +133,7 @@ test("web UI against a real cluster", async (t) => {
     await button("Split at spaces").click();
     await apply();
     await see("Active", panel("Instances"));
+    await link("Start", panel("Operations")).waitFor();
     const { spec } = (await get("/v1/groups/shop")).group;
     assert.deepEqual(
       [spec.process.command.length, spec.process.env, spec.start_timeout, spec.metrics.path],
@@ -207,11 +211,11 @@ test("web UI against a real cluster", async (t) => {
     const { resource } = await get("/v1/resources/shop-1");
     await run(shop, ["inject", "--target", resource.address, "--fault", "memory-leak", "--seconds", "100"]);
     await until("a high score", async () => (await score()) >= 60);
-    await see("A switchover is waiting for approval");
-    await see("Reaches the limit in", panel("Contributing metrics"));
+    await button("Approve", panel("Diagnosis")).waitFor();
+    await see(/at this rate, limit in about \d/, panel("Contributing metrics"));
     await page.getByRole("main").getByRole("link", { name: "Forecast" }).click();
     const leak = page.getByRole("region", { name: /^memory\.\w+ of shop-1 on / }).first();
-    await see("Reaches the limit", leak);
+    await see(/^\d+% likely to reach its limit, around /, leak);
     await see(/^Plan: .*approval/, leak);
 
     await visit("Overview");
@@ -279,16 +283,16 @@ test("web UI against a real cluster", async (t) => {
     await see("guards passed", dialog());
     await inspect("action-rollout");
     await confirm("Rollout");
-    await ui.onFirstScreen(page.getByText("Rollout is at step"));
+    await ui.onFirstScreen(button("Cancel operation", panel("Diagnosis")));
     await ui.audit("group-rollout");
     await visit("Rollouts");
     await panel("Recent rollouts").getByRole("link", { name: "Rollout" }).click();
     await see("(canary)", panel("Canary comparison"));
-    await see("reached 25%");
+    await see("receives 25% of the group’s traffic");
     await see(/^Pass$/, field("Checks").getByRole("row", { name: "Unanswered requests" }));
     await see(/0 of \d instances updated/, panel("Timeline"));
     for (const name of ["(current)", "(canary)"])
-      await see(/\d\/s/, field("Average traffic").getByRole("row", { name }));
+      await see(/\d\/s/, field("Requests over time").locator("tr", { hasText: name }));
     await inspect("rollout");
     await act("Cancel operation");
     await see(/^Rolled back$/, panel("Timeline"));
@@ -324,6 +328,7 @@ test("web UI against a real cluster", async (t) => {
       await idle();
       await ui.choose(name);
       await confirm(name);
+      if (name === "Drill") await page.getByLabel("Show passed drills").check();
       await see("Succeeded", panel("Operations").getByRole("row", { name }).first());
     }
   });

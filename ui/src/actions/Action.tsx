@@ -10,10 +10,19 @@ const Dialog = createContext({ name: "", close: () => {} });
 
 const OpenAction = createContext<[string, (name: string) => void] | null>(null);
 
-/** Keeps the name of the open dialog in the URL, so that a link can open it. The names must be distinct. */
-export const LinkedActions = ({ children }: { children: ReactNode }) => (
-  <OpenAction value={useParam("action")}>{children}</OpenAction>
-);
+/**
+ * Keeps the name of the open dialog in the URL, so that a link can open it. The names must be distinct.
+ * The link's parameter "from" names the resource to act on, and lasts only as long as the dialog.
+ */
+export function LinkedActions({ children }: { children: ReactNode }) {
+  const [open, setOpen] = useParam("action");
+  const [, setFrom] = useParam("from");
+  const change = (name: string) => {
+    setFrom("");
+    setOpen(name);
+  };
+  return <OpenAction value={[open, change]}>{children}</OpenAction>;
+}
 
 export interface TriggerProps {
   children: string;

@@ -4,7 +4,7 @@ import { useQuery } from "@tanstack/react-query";
 import { useState, type ReactNode } from "react";
 import { api, call, type Message } from "../api/client";
 import { once, useDrivers, useEnvironments } from "../api/queries";
-import { Hint, Loaded, Notice } from "../components/basics";
+import { Hint, Loaded, Notice, useParam } from "../components/basics";
 import { Plan } from "../components/Plan";
 import { Reason } from "../components/Reason";
 import { specStops } from "../status";
@@ -133,12 +133,7 @@ export function GroupActions({ group }: Props) {
         </Action>
         {!group.spec?.external && (
           <Action name="Restart" subject={id}>
-            <Start group={group} request={{ kind: "restart" }}>
-              <Text>
-                Restarts the resources one at a time, which applies pending changes.
-                {group.spec?.postgres && " Restarting the primary empties unlogged tables."}
-              </Text>
-            </Start>
+            <Restart group={group} />
           </Action>
         )}
         {group.spec?.postgres?.pgbackrest && (
@@ -217,6 +212,18 @@ function Overrides({ guards = [] }: { guards?: Message<"Guard">[] }) {
           : `Observed: ${value}. Required: ${limit}.`}
       </Notice>
     ));
+}
+
+function Restart({ group }: Props) {
+  const [source] = useParam("from");
+  return (
+    <Start group={group} request={{ kind: "restart", source }}>
+      <Text>
+        Restarts {source || "the resources one at a time"}, which applies pending changes.
+        {group.spec?.postgres && " Restarting the primary empties unlogged tables."}
+      </Text>
+    </Start>
+  );
 }
 
 function Remedy({ group }: Props) {
@@ -323,6 +330,7 @@ function Move({
   mayLoseData,
   children,
 }: Props & { kind: string; mayLoseData?: boolean; children: ReactNode }) {
+  const [source] = useParam("from");
   const [destination, setDestination] = useState("");
   const [acceptLoss, setAcceptLoss] = useState(false);
   const [poweredOff, setPoweredOff] = useState("");
@@ -333,7 +341,7 @@ function Move({
     .filter((r) => r.role === "standby")
     .map((r) => ({ value: r.id ?? "", label: `${r.id} on ${r.node} (${r.state})` }));
   return (
-    <Start group={group} request={{ kind, destination, accept_data_loss: acceptLoss, powered_off: poweredOff }}>
+    <Start group={group} request={{ kind, source, destination, accept_data_loss: acceptLoss, powered_off: poweredOff }}>
       <Text>{children}</Text>
       <NativeSelect
         label="Standby"

@@ -118,6 +118,25 @@ export function guardFixes(guard: string | undefined, group: Message<"Group">, k
   }
 }
 
+/** The buttons for a next step of a diagnosis. */
+export function stepFixes({ action, subject, guard, command }: Message<"NextStep">, group: Message<"Group">): Fix[] {
+  const id = group.spec?.id;
+  switch (action) {
+    case "approve":
+      return [operation(subject)];
+    case "logs":
+      return [
+        { label: "Show the log", href: `/groups/${id}?show=logs${subject && subject !== id ? `&log=${subject}` : ""}` },
+      ];
+    case "describe":
+      if (command?.startsWith("forestall operation ")) return [operation(subject)];
+      return subject && subject !== id ? [{ label: `Open ${subject}`, href: `/groups/${subject}` }] : [];
+  }
+  const from = group.resources?.some((r) => r.id === subject) ? `&from=${subject}` : "";
+  const start = startFixes(id, action).map((fix) => ({ ...fix, href: fix.href + from }));
+  return start.length > 0 ? start : guardFixes(guard, group);
+}
+
 export function alertFixes({ name, group, node, subject }: Message<"Alert">): Fix[] {
   switch (name) {
     case "ApprovalWanted":

@@ -2,21 +2,39 @@ import { Button, Group } from "@mantine/core";
 import { Link } from "wouter";
 import type { Message } from "../api/client";
 import { useGroup, useHasRole } from "../api/queries";
-import { alertFixes, guardFixes, startFixes, type Fix } from "./fixTable";
+import { alertFixes, guardFixes, startFixes, stepFixes, type Fix } from "./fixTable";
 
-function Fixes({ fixes }: { fixes: Fix[] }) {
+function useButtons(fixes: Fix[], primary?: boolean) {
   const operator = useHasRole("operator");
   const distinct = new Map(fixes.filter((fix) => operator || !fix.changes).map((fix) => [fix.href, fix.label]));
-  if (distinct.size === 0) return null;
+  return [...distinct].map(([href, label], i) => (
+    <Button key={href} size="xs" variant={primary && i === 0 ? "filled" : "default"} component={Link} href={href}>
+      {label}
+    </Button>
+  ));
+}
+
+function Fixes({ fixes }: { fixes: Fix[] }) {
+  const buttons = useButtons(fixes);
   return (
-    <Group gap="xs" mt={6}>
-      {[...distinct].map(([href, label]) => (
-        <Button key={href} size="xs" variant="default" component={Link} href={href}>
-          {label}
-        </Button>
-      ))}
-    </Group>
+    buttons.length > 0 && (
+      <Group gap="xs" mt={6}>
+        {buttons}
+      </Group>
+    )
   );
+}
+
+export function StepFix({
+  step,
+  group,
+  primary,
+}: {
+  step: Message<"NextStep">;
+  group: Message<"Group">;
+  primary: boolean;
+}) {
+  return useButtons(stepFixes(step, group), primary);
 }
 
 /** The fixes for WritesWait depend on the group's driver. */

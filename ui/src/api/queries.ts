@@ -70,6 +70,10 @@ export const useHistory = (group: string, seconds: number) =>
     placeholderData: keepPreviousData,
   });
 
+/** The history since a time in Unix seconds, at the finest interval that reaches back that far. */
+export const useHistorySince = (group: string, from: number) =>
+  useHistory(group, [900, 10_800].find((span) => span > Date.now() / 1000 - from) ?? 86_400);
+
 export const useOperation = (id: string) =>
   useQuery({
     queryKey: ["operation", id],

@@ -16,7 +16,9 @@ export function CanaryChecks({ checks = [] }: { checks?: Message<"CanaryCheck">[
   return (
     <DataTable
       name="Checks"
-      rows={checks}
+      compact
+      rows={checks.toSorted((a, b) => Number(b.result === "fail") - Number(a.result === "fail"))}
+      filter={false}
       rowKey={(check) => check.name ?? ""}
       empty=""
       columns={{

@@ -11,6 +11,8 @@ export interface Line {
   times: number[];
   values: (number | null)[];
   dashed?: boolean;
+  /** It counts failures, so it is red. */
+  failures?: boolean;
 }
 
 interface Props {
@@ -24,6 +26,8 @@ interface Props {
   levels?: { name: string; value: number }[];
   /** Vertical rules: operations. */
   marks?: { name: string; time: number }[];
+  /** The legend shows values only under the cursor, because the text beside the chart has the current ones. */
+  hideLatest?: boolean;
   /** A shaded range of time. */
   interval?: { name: string; from: number; until: number };
 }
@@ -43,7 +47,22 @@ export function toLine({ resource = "", times = [], values = [], step }: Message
 }
 
 const powersOfTwo = Array.from({ length: 52 }, (_, i) => 2 ** i);
-const palette = ["#4c6ef5", "#0ca678", "#be4bdb", "#e8590c", "#1098ad", "#d6336c"];
+const palette = ["#4c6ef5", "#0ca678", "#be4bdb", "#c98500", "#1098ad", "#868e96"];
+const reds = ["#f03e3e", "#c92a2a", "#f783ac"];
+const font = "11px system-ui";
+
+// These are closer together than uPlot's own steps, so a narrow chart still has several labels.
+const timeSteps = [
+  ...[5, 10, 15, 20, 30],
+  ...[1, 2, 3, 5, 10, 15, 20, 30].map((minutes) => minutes * 60),
+  ...[1, 2, 3, 4, 6, 8, 12].map((hours) => hours * 3600),
+  ...[1, 2, 3, 5, 7, 14, 30, 60, 120, 365].map((days) => days * 86_400),
+];
+
+function multiples(step: number, from: number, until: number): number[] {
+  const first = Math.ceil(from / step);
+  return Array.from({ length: Math.floor(until / step) - first + 1 }, (_, i) => (first + i) * step);
+}
 
 function drawRules(plot: uPlot, { levels = [], marks = [], interval }: Props, dark: boolean) {
   const { ctx, bbox } = plot;
@@ -116,6 +135,8 @@ export function Chart(props: Props) {
     if (!host.current || width === 0) return;
     const { lines, unit, height, marks } = latest.current;
     const axis = {
+      font,
+      gap: 4,
       stroke: dark ? "#a9afb8" : "#565e68",
       grid: { stroke: dark ? "#35383d" : "#e9ecef", width: 1 },
       ticks: { show: false },
@@ -128,31 +149,38 @@ export function Chart(props: Props) {
         height,
         padding: [marks ? 28 : 12, 24, 0, 0],
         tzDate: (time) => uPlot.tzDate(new Date(time * 1000), "Etc/UTC"),
+        legend: { markers: { dash: (_plot, i) => (lines[i - 1]?.dashed ? "dashed" : "solid") } },
         cursor: { y: false, drag: { x: false } },
         scales: { x: { range: () => latest.current.range }, y: { range: (_plot, _min, max) => [0, top(max)] } },
         axes: [
           {
             ...axis,
-            size: 28,
-            space: 80,
+            size: 24,
+            gap: 8,
+            // Labels with seconds are wider.
+            space: (_plot, _axis, from, until, pixels) => ((until - from) * 44 > 30 * pixels ? 44 : 60),
+            incrs: timeSteps,
+            splits: (_plot, _axis, from, until, step) => multiples(step, from, until),
             values: (_plot, ticks, _axis, _space, step) => ticks.map((t) => timeLabel(t, step)),
           },
           {
             ...axis,
-            size: unit === "percent" ? 36 : 68,
+            size: unit === "percent" ? 30 : 56,
+            space: 24,
             ...(unit === "bytes" && { incrs: powersOfTwo }),
             values: (_plot, ticks) => ticks.map((v) => quantity(v, unit)),
           },
         ],
         series: [
-          { label: "Time", value: (_plot, t: number | null) => (t === null ? "latest" : clock(t * 1000)) },
+          { label: "Time", value: (_plot, t: number | null) => (t === null ? "" : clock(t * 1000)) },
           ...lines.map((line, i): uPlot.Series => ({
             label: line.name,
-            stroke: palette[i % palette.length],
+            stroke: line.failures ? reds[i % reds.length] : palette[i % palette.length],
             width: 2,
             dash: line.dashed ? [6, 4] : undefined,
             points: { show: () => latest.current.lines[i]?.values.length === 1 },
             value: (_plot, value: number | null, _series, index) => {
+              if (index === null && latest.current.hideLatest) return "";
               const shown = index === null ? latest.current.lines[i]?.values.at(-1) : value;
               return shown == null ? "–" : quantity(shown, unit);
             },

@@ -20,6 +20,8 @@ interface Props<Row> {
   perPage?: number;
   /** Set to false if the page has its own search field. */
   filter?: boolean;
+  /** For short values: at phone width, they share lines. */
+  compact?: boolean;
   /** For one page of rows that the server sorts. `keys` maps headings to values of `order`; "-KEY" descends. */
   server?: { keys: Record<string, string>; order: string; onOrder: (order: string) => void };
 }
@@ -32,6 +34,7 @@ export function DataTable<Row>({
   columns,
   empty,
   perPage = pageSize,
+  compact,
   server,
   filter = !server,
 }: Props<Row>) {
@@ -87,7 +90,7 @@ export function DataTable<Row>({
         </Group>
       )}
       <div className="scroll" role="group" aria-label={name} tabIndex={0}>
-        <Table className={many || order ? "data" : "data few"}>
+        <Table className={`data ${many || order ? "" : "few"} ${compact ? "compact" : ""}`}>
           <Table.Thead>
             <Table.Tr>
               {Object.keys(columns).map((heading) => (

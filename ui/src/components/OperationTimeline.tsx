@@ -2,7 +2,7 @@ import { Group, Text, Timeline } from "@mantine/core";
 import { OperationActions } from "../actions/operations";
 import type { Message } from "../api/client";
 import { duration, label, unix } from "../format";
-import { Hint, Notice, Status, Time } from "./basics";
+import { Hint, Status, Time } from "./basics";
 import { Reason } from "./Reason";
 import { RolloutProgress } from "./RolloutProgress";
 
@@ -11,6 +11,12 @@ function stepState({ steps = [], state }: Message<"Operation">, i: number) {
   if (!steps[i]?.ended) return steps[i]?.name?.startsWith("pause") ? "paused" : "running";
   if (steps[i + 1]?.name === "undo" || steps[i + 1]?.name === "escalated") return "interrupted";
   return state === "failed" && i === steps.length - 1 ? "failed" : undefined;
+}
+
+/** The message of an ended step, unless it repeats the previous one or the operation's error, which the caller shows. */
+function stepMessage({ steps = [], error }: Message<"Operation">, i: number) {
+  const message = steps[i]?.message;
+  return message === error || message === steps[i - 1]?.message ? undefined : message;
 }
 
 export function OperationTimeline({ operation = {}, waiting }: Message<"GetOperationResponse">) {
@@ -32,7 +38,6 @@ export function OperationTimeline({ operation = {}, waiting }: Message<"GetOpera
       </Text>
       <RolloutProgress operation={operation} />
       <OperationActions operation={operation} />
-      {operation.error && <Notice tone="warn">{operation.error}</Notice>}
       <Timeline active={steps.findLastIndex((step) => step.ended)} bulletSize={12} lineWidth={2}>
         {steps.map((step, i) => (
           <Timeline.Item key={i} mt={i && "sm"} style={{ "--mantine-spacing-xl": "var(--mantine-spacing-sm)" }}>
@@ -52,7 +57,7 @@ export function OperationTimeline({ operation = {}, waiting }: Message<"GetOpera
               </Text>
             </Group>
             <Hint>
-              <Reason text={step.ended ? step.message : (waiting ?? step.message)} />
+              <Reason text={step.ended ? stepMessage(operation, i) : (waiting ?? step.message)} />
             </Hint>
           </Timeline.Item>
         ))}

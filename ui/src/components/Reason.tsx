@@ -8,15 +8,15 @@ function unquote(part: string) {
   return part.slice(1, part.lastIndexOf('"')).replace(/\\.| \| /g, (found) => escapes[found] ?? found);
 }
 
+const Excerpt = ({ text }: { text: string }) => <samp className="excerpt code">{text}</samp>;
+
+/** A workload's last output, with or without its marks. */
+export const Output = ({ text }: { text: string }) => <Excerpt text={text.startsWith("⟦") ? unquote(text) : text} />;
+
 /** A failure reason. Quoted output of several lines, such as a traceback, becomes a block. */
 export function Reason({ text = "" }: { text?: string }) {
   return text.split(quoted).map((part, i) => {
     const output = unquote(part);
-    if (i % 2 === 0 || !output.includes("\n")) return part;
-    return (
-      <samp key={i} className="excerpt code">
-        {output}
-      </samp>
-    );
+    return i % 2 === 0 || !output.includes("\n") ? part : <Excerpt key={i} text={output} />;
   });
 }

@@ -6,14 +6,15 @@ import { DataTable } from "./DataTable";
 import { RouterCharts } from "./RouterCharts";
 
 interface Props {
+  operation: Message<"Operation">;
   /** The role of each compared resource. */
   roles: Map<string | undefined, string>;
   series: Message<"HistorySeries">[];
   range: [number, number];
 }
 
-/** What the clients of each resource of an operation got, as averages and over time. */
-export function TrafficComparison({ roles, series, range }: Props) {
+/** What the clients of each resource of an operation got, over time. Averages stand in for missing canary checks. */
+export function TrafficComparison({ operation, roles, series, range }: Props) {
   const sides = [...roles].filter(([id]) => id).map(([id, role]) => ({ id, name: `${id} (${role})` }));
   const find = (id: string | undefined, signal: string): Message<"HistorySeries"> =>
     series.find((s) => s.resource === id && s.signal === signal) ?? {};
@@ -33,21 +34,30 @@ export function TrafficComparison({ roles, series, range }: Props) {
   if (!rows.some((row) => row.requests)) return <Hint>The routers reported no requests in this period.</Hint>;
   return (
     <>
-      <DataTable
-        name="Average traffic"
-        rows={rows}
-        rowKey={(row) => row.name}
-        empty=""
-        columns={{
-          Instance: (row) => row.name,
-          "Mean requests": (row) => (row.requests ? quantity(row.requests, "per_second") : "None"),
-          Errors: (row) => row.requests > 0 && quantity(row.errors / row.requests, "ratio"),
-          "Latency (p95)": (row) => row.latency > 0 && quantity(row.latency, "seconds"),
-        }}
-      />
+      {!operation.checks && (
+        <DataTable
+          name="Average traffic"
+          compact
+          rows={rows}
+          rowKey={(row) => row.name}
+          empty=""
+          columns={{
+            Instance: (row) => row.name,
+            "Mean requests": (row) => (row.requests ? quantity(row.requests, "per_second") : "None"),
+            Errors: (row) =>
+              row.requests > 0 && (
+                <span className={row.errors ? "failures" : undefined}>
+                  {quantity(row.errors / row.requests, "ratio")}
+                </span>
+              ),
+            "Latency (p95)": (row) => row.latency > 0 && quantity(row.latency, "seconds"),
+          }}
+        />
+      )}
       <RouterCharts
+        hideLatest={!!operation.ended_at}
         range={range}
-        lines={(signal) => sides.map(({ id, name }) => ({ ...toLine(find(id, signal)), name }))}
+        lines={(signal) => sides.map(({ id, name }, i) => ({ ...toLine(find(id, signal)), name, dashed: i === 0 }))}
       />
     </>
   );

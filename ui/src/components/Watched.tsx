@@ -13,6 +13,7 @@ function WatchedTable({ rows }: { rows?: Message<"WatchedSeries">[] }) {
   return (
     <DataTable
       name="Series list"
+      compact
       perPage={10}
       rows={rows?.toSorted((a, b) => order.indexOf(a.state ?? "") - order.indexOf(b.state ?? ""))}
       rowKey={(w) => w.series}

@@ -26,6 +26,7 @@ const tones: [Tone, string[]][] = [
       "watched",
       "moved",
       "cured",
+      "resolved",
       "unaffected",
     ],
   ],
@@ -56,6 +57,7 @@ const tones: [Tone, string[]][] = [
       "expiring",
       "nearly_full",
       "needs_operator",
+      "ongoing",
     ],
   ],
   [
@@ -120,7 +122,7 @@ export function Page({ title, badges, actions, children }: SectionProps & { badg
   return (
     <Stack>
       <Group justify="space-between">
-        <Group gap="xs">
+        <Group gap="2px 10px">
           <Title style={{ overflowWrap: "anywhere" }}>{title}</Title>
           {badges}
         </Group>
@@ -170,6 +172,28 @@ export const Time = ({ at }: { at?: string }) => (
     {clock(at)}
   </time>
 );
+
+/** One row of a list with the class "facts". It is omitted if it has no content. */
+export const Fact = ({ name, children }: { name: string; children: ReactNode }) =>
+  children ? (
+    <>
+      <dt>{name}</dt>
+      <dd>{children}</dd>
+    </>
+  ) : null;
+
+/** The full message behind a short sentence, on request. */
+export const Detail = ({ text }: { text?: string }) =>
+  text && (
+    <details>
+      <Text component="summary" size="xs" c="dimmed">
+        Details
+      </Text>
+      <Text style={{ overflowWrap: "anywhere", whiteSpace: "pre-line" }}>
+        <Reason text={text} />
+      </Text>
+    </details>
+  );
 
 export const Hint = ({ children }: { children: ReactNode }) => <Text c="dimmed">{children}</Text>;
 

@@ -62,6 +62,7 @@ function Groups({ groups }: { groups: Message<"GroupCost">[] }) {
       <Panel title="Groups">
         <DataTable
           name="Cost by group"
+          compact
           rows={groups.toSorted((a, b) => Number(!a.problem) - Number(!b.problem))}
           rowKey={(g) => g.group}
           empty="There are no groups yet."

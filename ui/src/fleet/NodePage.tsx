@@ -14,6 +14,7 @@ import { KeptFiles } from "../components/KeptFiles";
 import { Reason } from "../components/Reason";
 import { NodeWatched } from "../components/Watched";
 import { label } from "../format";
+import { isDown } from "../status";
 import { NodeUsage } from "./NodeUsage";
 import { EnvironmentLink, fencingOf, labelsOf, Meter, statusOf, useMove, type Node } from "./parts";
 
@@ -156,6 +157,7 @@ function Instances({ resources }: { resources?: Message<"Resource">[] }) {
     <Panel title="Instances">
       <DataTable
         name="Instance list"
+        compact
         rows={resources}
         rowKey={(r) => r.id}
         empty="No instance runs on this node."
@@ -163,7 +165,7 @@ function Instances({ resources }: { resources?: Message<"Resource">[] }) {
           Instance: (r) => <To href={`/groups/${r.group}?resource=${r.id}`}>{r.id}</To>,
           Group: (r) => <GroupLink id={r.group} />,
           State: (r) => <Status of={r.state} />,
-          Role: (r) => label(r.role),
+          Role: (r) => (r.role !== "serving" || !isDown(r)) && label(r.role),
           Address: (r) => r.address,
         }}
       />
@@ -183,6 +185,7 @@ function NodeEvents({ node }: { node: string }) {
         {({ events }) => (
           <DataTable
             name="Event list"
+            compact
             rows={events?.toReversed()}
             rowKey={(e) => `${e.index}.${e.seq}`}
             empty="No recent events."

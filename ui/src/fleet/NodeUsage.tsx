@@ -67,6 +67,7 @@ export function NodeUsage({ node: { id = "", usage = {} } }: { node: Node }) {
                   {past ? (
                     <Chart
                       name={`${name} over time`}
+                      hideLatest
                       lines={[{ ...toLine(past), name }]}
                       unit={past.unit}
                       range={[unix(at) - span, unix(at)]}

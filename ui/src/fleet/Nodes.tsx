@@ -23,6 +23,7 @@ export default function Nodes() {
           {({ nodes }) => (
             <DataTable
               name="Node list"
+              compact
               rowKey={(n) => n.id}
               rows={nodes?.toSorted((a, b) => Number(!!a.connected) - Number(!!b.connected))}
               empty="No agent has joined. Use Add hosts to get the command for a host."

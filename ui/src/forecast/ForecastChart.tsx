@@ -18,7 +18,7 @@ function measured(name: string, { chart = {}, at }: Forecast, values: number[] =
   return line;
 }
 
-/** The history of a series, its limit, and the interval in which it will reach the limit. */
+/** The history of a series, its limit, and the interval in which it will reach the limit, if that is wide. */
 export function ForecastChart({ forecast: f }: { forecast: Forecast }) {
   const { limit = 0, value = 0, period_seconds, unit } = f;
   const now = unix(f.at);
@@ -31,7 +31,7 @@ export function ForecastChart({ forecast: f }: { forecast: Forecast }) {
     const [earliest, expected, latest] = [unix(f.earliest), unix(f.expected), unix(f.latest)];
     // A distant upper bound would squeeze the history into a corner.
     until = Math.min(latest, now + 1.5 * (expected - now));
-    interval = { name: intervalName(f), from: earliest, until: latest };
+    if (latest - earliest > (expected - now) / 2) interval = { name: intervalName(f), from: earliest, until: latest };
     const lastCycle = highs.values.filter((_, i) => period_seconds && (highs.times[i] ?? 0) > now - period_seconds);
     const start = Math.min(Math.max(value, ...lastCycle.map((high) => high ?? value)), limit);
     const name = period_seconds ? "Forecast peak" : "Forecast";
@@ -41,6 +41,7 @@ export function ForecastChart({ forecast: f }: { forecast: Forecast }) {
     <Chart
       name={`${f.series} of ${ownerOf(f)} over time`}
       height={170}
+      hideLatest
       unit={unit}
       range={[from, until]}
       lines={lines}

@@ -1,6 +1,7 @@
 import type { Message } from "../api/client";
-import { NodeLink } from "../components/basics";
+import { NodeLink, Status } from "../components/basics";
 import { duration, minute, unix } from "../format";
+import { around } from "./estimates";
 
 export type Forecast = Message<"SeriesForecast">;
 
@@ -27,12 +28,35 @@ export const percent = (part: number, whole: number) => `${Math.round((100 * par
 
 export const percentUsed = ({ value = 0, limit = 1 }: Forecast) => percent(value, limit);
 
-/** A time in the future, with the time left. now is in milliseconds. */
-export function Due({ at, now }: { at?: string; now: number }) {
-  const left = unix(at) - now / 1000;
-  return (
-    <time dateTime={at}>
-      {left < 1 ? "now" : `in ${duration(left)}`} <span className="nowrap">({minute(at)})</span>
-    </time>
-  );
+export const historyOf = (f: Forecast) => unix(f.at) - unix(f.history_since);
+
+export const isDate = (f: Forecast) => f.source === "date";
+
+/** A series without a horizon has too little history for a forecast. */
+const isTooNew = (f: Forecast) => f.status === "steady" && !f.horizon_seconds;
+
+/** The summary of a list in which nothing runs out. */
+export const allClear = (forecasts: Forecast[]) =>
+  forecasts.every((f) => isDate(f) || isTooNew(f))
+    ? "No series has enough history for a long-term forecast yet"
+    : "Nothing is likely to run out";
+
+const expired = (f: Forecast, now: number) => unix(f.expected) < now;
+
+/** Here and below, now is in Unix seconds. */
+export function ForecastStatus({ of: f, now }: { of: Forecast; now: number }) {
+  if (isDate(f)) return <Status of={expired(f, now) ? "expired" : f.status === "steady" ? "valid" : "expiring"} />;
+  return <Status of={isTooNew(f) ? "too new" : f.status} />;
+}
+
+/** When a series reaches its limit, always with the probability. A certificate's date is exact. */
+export function outlook(f: Forecast, now: number): string | undefined {
+  if (!f.expected) return undefined;
+  const at = unix(f.expected);
+  if (isDate(f))
+    return expired(f, now)
+      ? `Expired at ${minute(f.expected)}`
+      : `Expires in ${duration(at - now)} (${minute(f.expected)})`;
+  const width = unix(f.latest) - unix(f.earliest) || 0;
+  return `${percent(f.confidence ?? 0, 1)} likely to reach its limit, ${around(at, width, now)}`;
 }

@@ -1,9 +1,8 @@
-import { Button, Group, Stack, Text } from "@mantine/core";
+import { Button, Stack, Text } from "@mantine/core";
 import { Link } from "wouter";
-import { AlertFix, DecisionFix, ProtectionFix } from "../actions/fixes";
+import { ProtectionFix } from "../actions/fixes";
 import { GroupActions } from "../actions/GroupActions";
 import { Holds } from "../actions/holds";
-import { OperationActions } from "../actions/operations";
 import { hasStatus, type Message } from "../api/client";
 import { useDrivers, useGroup, useHasRole, useOperation, useOperations, useStatus } from "../api/queries";
 import { Hint, Loaded, Notice, Page, Panel, Status, To } from "../components/basics";
@@ -11,12 +10,13 @@ import { KeptFiles } from "../components/KeptFiles";
 import { OperationTimeline } from "../components/OperationTimeline";
 import { ProtectionNotice } from "../components/Plan";
 import { Reason } from "../components/Reason";
-import { alertName } from "../format";
+import { isRoutineDrill } from "../operations";
 import { OperationLink, OperationTable } from "../pages/Operations";
-import { currentFault, groupStatus } from "../status";
+import { diagnosisOf, groupStatus, servingCount } from "../status";
 import { Backups } from "./Backups";
 import { Clients } from "./Clients";
-import { Explanation } from "./Explanation";
+import { Decision } from "./Decision";
+import { Diagnosis } from "./Diagnosis";
 import { Instances } from "./Instances";
 import { Logs } from "./Logs";
 import { Probes } from "./Probes";
@@ -28,29 +28,20 @@ import { Secrets } from "./Secrets";
 import { summarize } from "./summary";
 import { Traffic } from "./Traffic";
 
-const shownWarnings: readonly (string | undefined)[] = [
-  "SeriesMissing",
-  "ProbeInconclusive",
-  "InstanceUnhealthy",
-  "BackupOverdue",
-  "FeatureVersionHeld",
-];
-
 export default function GroupPage({ id }: { id: string }) {
   const query = useGroup(id);
   const status = useStatus().data;
   const operations = useOperations({ group: id }).data ?? [];
   const policy = { ...useDrivers().data?.default_policy, ...query.data?.group?.spec?.policy };
   const mayEdit = useHasRole("operator");
-  const latest = query.data?.group?.operation ?? operations[0]?.id;
-  const running = operations.find((op) => op.id === latest && (op.state === "running" || op.state === "undoing"));
+  const notable = operations.filter((op) => !isRoutineDrill(op));
+  const latest = query.data?.group?.operation ?? notable[0]?.id;
+  const open = operations.filter((op) => ["running", "undoing", "awaiting_approval"].includes(op.state ?? ""));
   const summary = summarize(query.data?.group ?? {}, policy);
   const failed = summary.state === "Failed";
   const stopped = groupStatus(summary) === "Stopped";
-  const alerts = status?.alert_list?.filter(
-    (a) => a.group === id && (a.severity === "critical" || shownWarnings.includes(a.name)),
-  );
-  const faultHasAlert = alerts?.some((a) => a.name === "GroupDown" || a.name === "InstanceUnhealthy");
+  const diagnosis = diagnosisOf(summary);
+  const hasBanner = diagnosis.severity || diagnosis.response || open.length > 0;
   if (query.data && hasStatus(query.error, 404))
     return (
       <Page title={id}>
@@ -68,54 +59,21 @@ export default function GroupPage({ id }: { id: string }) {
             <>
               <Status of={groupStatus(summary)} />
               <Hint>
-                {summary.instances && `${summary.serving} of ${summary.instances} serving · `}
-                {group.spec?.driver} · autonomy {policy.autonomy}
+                {summary.instances && `${servingCount(summary)} serving · `}
+                {group.spec?.driver} · autonomy {policy.autonomy} · <To href={`/groups/${id}/incident`}>Incidents</To>
               </Hint>
             </>
           }
           actions={
             <>
-              <Button size="xs" component={Link} href={`/groups/${id}/edit`}>
+              <Button size="xs" variant="default" component={Link} href={`/groups/${id}/edit`}>
                 {mayEdit ? "Edit" : "View spec"}
               </Button>
               <GroupActions group={group} />
             </>
           }
         >
-          {summary.fault && !faultHasAlert && (
-            <Notice tone={summary.serving ? "warn" : "bad"}>{currentFault(summary)}</Notice>
-          )}
-          {alerts?.map((a) => (
-            <Notice
-              key={`${a.name} ${a.node} ${a.subject}`}
-              tone={a.severity === "critical" ? "bad" : "warn"}
-              title={alertName(a.name)}
-            >
-              <Reason text={a.summary} />
-              {a.name === "GroupDown" ? <DecisionFix group={group} decision={decision} /> : <AlertFix alert={a} />}
-            </Notice>
-          ))}
-          {operations
-            .filter((op) => op.state === "awaiting_approval")
-            .map((op) => (
-              <Notice key={op.id} tone="info" title={`A ${op.kind} is waiting for approval`}>
-                <Text mb={6}>
-                  <Reason text={op.reason} />
-                </Text>
-                <OperationActions operation={op} />
-              </Notice>
-            ))}
-          {running && (
-            <Notice tone="info">
-              <Group justify="space-between" gap="xs">
-                <Text>
-                  <OperationLink operation={running} />{" "}
-                  {running.state === "undoing" ? "is rolling back" : `is at step ${running.step}`}
-                </Text>
-                <OperationActions operation={running} />
-              </Group>
-            </Notice>
-          )}
+          {hasBanner && <Diagnosis group={group} diagnosis={diagnosis} operations={open} />}
           <Holds holds={status?.holds?.filter((hold) => affects(hold, group))} />
           {group.stale && (
             <Notice tone="warn" title="This state is stale">
@@ -123,7 +81,7 @@ export default function GroupPage({ id }: { id: string }) {
             </Notice>
           )}
           <Clients group={group} />
-          {groupStatus(summary) !== "down" && (
+          {!diagnosis.severity && (
             <ProtectionNotice
               protection={group.protection}
               fix={<ProtectionFix group={id} level={group.protection} />}
@@ -132,24 +90,24 @@ export default function GroupPage({ id }: { id: string }) {
           <div className="columns">
             <Stack>
               <Instances group={group} policy={policy} />
-              <KeptFiles files={group.kept_files} warning={group.data_warning} />
               {/* After an instance has failed, its probes and logs matter more than the prediction. */}
-              {!failed && !stopped && <Risk group={group} policy={policy} operations={operations} />}
+              {!failed && !stopped && <Risk group={group} policy={policy} operations={notable} />}
               {!stopped && <Probes group={id} />}
               <Logs group={id} resources={group.resources} />
-              {failed && <Risk group={group} policy={policy} operations={operations} />}
+              {failed && <Risk group={group} policy={policy} operations={notable} />}
+              <KeptFiles files={group.kept_files} warning={group.data_warning} />
               <Remedies group={group} />
               <Panel title="Operations" actions={<To href={`/events?group=${id}`}>Events</To>}>
                 <OperationTable operations={operations} empty="No operations yet." />
               </Panel>
             </Stack>
             <Stack>
-              <Explanation group={group} summary={summary} decision={decision} />
               <Traffic group={group} />
               <Reads group={group} />
               <Protection group={group} />
               <Backups group={group} />
               <Secrets group={group} />
+              {decision && <Decision group={group} decision={decision} />}
               {latest && <LatestOperation id={latest} />}
             </Stack>
           </div>
@@ -172,7 +130,18 @@ function LatestOperation({ id }: { id: string }) {
       title="Latest operation"
       actions={query.data?.operation && <OperationLink operation={query.data.operation} />}
     >
-      <Loaded query={query}>{(response) => <OperationTimeline {...response} />}</Loaded>
+      <Loaded query={query}>
+        {(response) => (
+          <>
+            {response.operation?.error && (
+              <Text style={{ overflowWrap: "anywhere" }}>
+                <Reason text={response.operation.error} />
+              </Text>
+            )}
+            <OperationTimeline {...response} />
+          </>
+        )}
+      </Loaded>
     </Panel>
   );
 }

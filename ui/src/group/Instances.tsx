@@ -2,6 +2,7 @@ import { Text } from "@mantine/core";
 import type { Message } from "../api/client";
 import { Hint, NodeLink, Notice, Panel, Status } from "../components/basics";
 import { DataTable } from "../components/DataTable";
+import { Reason } from "../components/Reason";
 import { Score } from "../components/Score";
 import { duration, label, quantity, seconds } from "../format";
 import { isActive, isDown } from "../status";
@@ -14,6 +15,8 @@ export function Instances({ group, policy }: { group: Message<"Group">; policy: 
   const thresholds = { ...policy, preprovision: standbyThresholds(spec, policy)[0] ?? policy.preprovision };
   const unusedRules = spec.standbys?.filter((rule) => !resources.some((r) => r.environment === rule.environment));
   const scoreOf = (r: Message<"Resource">) => scores?.find((s) => s.resource === r.id);
+  const inBanner = (r: Message<"Resource">) =>
+    group.diagnosis?.problems?.some((p) => p.subject?.split(" ").at(-1) === r.id);
   const timing = [
     `Epoch ${group.epoch ?? 0}`,
     group.tolerance && `tolerance ${duration(seconds(group.tolerance))}`,
@@ -34,6 +37,11 @@ export function Instances({ group, policy }: { group: Message<"Group">; policy: 
             cell: (r) => (
               <>
                 <Text fw={600}>{r.id}</Text>
+                {r.reason && r.health !== "healthy" && !inBanner(r) && (
+                  <Text style={{ overflowWrap: "anywhere" }}>
+                    <Reason text={r.reason} />
+                  </Text>
+                )}
                 <Details resource={r} />
               </>
             ),

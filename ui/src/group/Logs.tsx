@@ -1,6 +1,6 @@
 import { Checkbox, Group, NativeSelect } from "@mantine/core";
 import { useQuery } from "@tanstack/react-query";
-import { useLayoutEffect, useRef, useState } from "react";
+import { useEffect, useLayoutEffect, useRef, useState } from "react";
 import { api, call, type Message } from "../api/client";
 import { queryClient, useHasRole } from "../api/queries";
 import { Hint, Loaded, Notice, Panel, Status, useParam } from "../components/basics";
@@ -31,7 +31,28 @@ const escapeControls = (text = "") =>
     return hex.length > 2 ? `\\u${hex.padStart(4, "0")}` : `\\x${hex.padStart(2, "0")}`;
   });
 
-export function Logs({ group, resources = [] }: { group: string; resources?: Message<"Resource">[] }) {
+interface Props {
+  group: string;
+  resources?: Message<"Resource">[];
+}
+
+/** A link with ?show=logs scrolls to the panel. */
+export function Logs(props: Props) {
+  const [show, setShow] = useParam("show");
+  const ref = useRef<HTMLDivElement>(null);
+  useEffect(() => {
+    if (show !== "logs") return;
+    ref.current?.scrollIntoView();
+    setShow("");
+  });
+  return (
+    <div id="logs" ref={ref}>
+      <LogPanel {...props} />
+    </div>
+  );
+}
+
+function LogPanel({ group, resources = [] }: Props) {
   const allowed = useHasRole("operator");
   const [selected, select] = useParam("log");
   const [tail, setTail] = useState(100);

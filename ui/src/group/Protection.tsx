@@ -32,7 +32,7 @@ function Level({ title, group, level }: { title: string; group?: string; level: 
 
 export function Protection({ group: { protection, spec, resources } }: { group: Message<"Group"> }) {
   if (!protection?.state) return null;
-  const { environment, reason, warning } = protection;
+  const { environment, reason, warning, exposure } = protection;
   const active = resources?.find(isActive)?.environment;
   return (
     <Panel title="Protection" actions={active && <To href={`/environments?lost=${active}`}>If {active} is lost</To>}>
@@ -46,6 +46,7 @@ export function Protection({ group: { protection, spec, resources } }: { group: 
           }
         />
       )}
+      {exposure && <Text>Loss of the datacenter: {exposure}</Text>}
       {warning && <Notice tone="warn">{warning}</Notice>}
     </Panel>
   );

@@ -6,6 +6,7 @@ import { Reason } from "../components/Reason";
 import { Chart, toLine } from "../components/Chart";
 import { ResourceWatched } from "../components/Watched";
 import { duration, quantity, seconds, unix } from "../format";
+import { operationName } from "../operations";
 import { signalName } from "../signals";
 import { standbyThresholds } from "./thresholds";
 import { TimeRange, useGroupHistory } from "./TimeRange";
@@ -21,8 +22,9 @@ export function Risk({ group, policy, operations }: Props) {
   const [chosen, setChosen] = useParam("resource");
   const { history, series, range } = useGroupHistory(group);
   const resources = group.resources ?? [];
+  const scoreOf = (id?: string) => group.scores?.find((s) => s.resource === id);
   const risk = (r: Message<"Resource">) =>
-    Math.floor((group.scores?.find((s) => s.resource === r.id)?.percent ?? 0) / 10) + (r.state === "Active" ? 0.5 : 0);
+    Math.floor((scoreOf(r.id)?.percent ?? 0) / 10) + (r.state === "Active" ? 0.5 : 0);
   const resource = (resources.find((r) => r.id === chosen) ?? resources.toSorted((a, b) => risk(b) - risk(a))[0])?.id;
   return (
     <>
@@ -46,9 +48,11 @@ export function Risk({ group, policy, operations }: Props) {
               <Chart
                 name="Failure Score over time"
                 unit="percent"
-                height={240}
+                height={200}
                 range={range}
-                lines={series.filter((s) => s.signal === "score").map(toLine)}
+                lines={series
+                  .filter((s) => s.signal === "score")
+                  .map((s) => scoreLine(s, scoreOf(s.resource), range[1]))}
                 levels={[
                   ...standbyThresholds(group.spec, policy).map((value) => ({
                     name: `Pre-provision at ${value}`,
@@ -56,7 +60,7 @@ export function Risk({ group, policy, operations }: Props) {
                   })),
                   { name: `Move at ${policy.activate}`, value: policy.activate ?? 0 },
                 ]}
-                marks={operations.map((op) => ({ name: op.kind ?? "", time: unix(op.created_at) }))}
+                marks={operations.map((op) => ({ name: operationName(op), time: unix(op.created_at) }))}
               />
             )
           }
@@ -75,7 +79,12 @@ export function Risk({ group, policy, operations }: Props) {
             />
           }
         >
-          <Metrics id={resource} series={series.filter((s) => s.resource === resource)} range={range} />
+          <Metrics
+            id={resource}
+            score={scoreOf(resource)}
+            series={series.filter((s) => s.resource === resource)}
+            range={range}
+          />
         </Panel>
       )}
       {resource && <ResourceWatched id={resource} />}
@@ -83,28 +92,43 @@ export function Risk({ group, policy, operations }: Props) {
   );
 }
 
+/** The history holds the maximum of each interval. The line ends at the current score, which the rest of the page shows. */
+function scoreLine(series: Message<"HistorySeries">, score: Message<"FailureScore"> | undefined, now: number) {
+  const line = toLine(series);
+  if (now - (line.times.at(-1) ?? 0) > 2 * seconds(series.step))
+    return { ...line, times: [...line.times, now], values: [...line.values, null] };
+  return score ? { ...line, values: line.values.with(-1, score.percent ?? 0) } : line;
+}
+
 /** Strips the detector from a signal name: "memory.data.level" is about "memory.data". */
 const metricOf = (signal = "") => signal.replace(/\.\w+$/, "");
 
-function Metrics({ id, series, range }: { id: string; series: Message<"HistorySeries">[]; range: [number, number] }) {
+function Metrics({
+  id,
+  score,
+  series,
+  range,
+}: {
+  id: string;
+  score?: Message<"FailureScore">;
+  series: Message<"HistorySeries">[];
+  range: [number, number];
+}) {
   const query = useQuery({
     queryKey: ["resource", id],
     queryFn: () => call(api.GET("/v1/resources/{id}", { params: { path: { id } } })),
   });
   return (
     <Loaded query={query}>
-      {({ score, evidence = [], resource }) => {
+      {({ evidence = [], resource }) => {
         const contributions = score?.why?.filter((c) => (c.percent ?? 0) >= 1) ?? [];
-        // Free places show the metrics that came closest to their limit.
+        // Without contributions, the metrics that came closest to their limit are shown.
         const usage = (s: Message<"HistorySeries">) => Math.max(...(s.values ?? [])) / (s.limit ?? Infinity);
         const others = series
-          .filter((s) => s.limit && !contributions.some((c) => metricOf(c.signal) === metricOf(s.signal)))
+          .filter((s) => s.limit)
           .filter((s, i, all) => all.findIndex((other) => metricOf(other.signal) === metricOf(s.signal)) === i)
           .sort((a, b) => usage(b) - usage(a));
-        const shown: Message<"Contribution">[] = [
-          ...contributions,
-          ...others.slice(0, Math.max(2 - contributions.length, 0)),
-        ];
+        const shown: Message<"Contribution">[] = contributions.length > 0 ? contributions : others.slice(0, 2);
         return (
           <>
             {contributions.length === 0 && (
@@ -155,28 +179,21 @@ function MetricChart({
   if (limit && eta > 0) {
     const value = series.values?.at(-1) ?? 0;
     lines.push({
-      name: "Forecast",
+      name: "At this rate",
       dashed: true,
       times: [now, now + ahead],
       values: [value, value + ((limit - value) * ahead) / eta],
     });
   }
   return (
-    <>
-      <Chart
-        name={`${series.signal} over time`}
-        height={150}
-        unit={unit}
-        range={[from, now + ahead]}
-        lines={lines}
-        levels={limit ? [{ name: `Limit ${quantity(limit, unit)}`, value: limit }] : []}
-      />
-      {eta > 0 && (
-        <Text>
-          Reaches the limit in {duration(eta)} (80% interval: {duration(seconds(forecast?.lower))} to{" "}
-          {duration(seconds(forecast?.upper))}).
-        </Text>
-      )}
-    </>
+    <Chart
+      name={`${series.signal} over time`}
+      height={150}
+      hideLatest
+      unit={unit}
+      range={[from, now + ahead]}
+      lines={lines}
+      levels={limit ? [{ name: `Limit ${quantity(limit, unit)}`, value: limit }] : []}
+    />
   );
 }

@@ -11,7 +11,7 @@ export function Traffic({ group }: { group: Message<"Group"> }) {
   const share = (weight: number) => (total ? Math.round((100 * weight) / total) : 0);
   const protocol = listen?.protocol === "detect" ? "gRPC detected" : listen?.protocol;
   return (
-    <Panel title="Traffic" actions={<Hint>{[listen?.address, protocol].filter(Boolean).join(" · ")}</Hint>}>
+    <Panel title="Traffic shares" actions={<Hint>{[listen?.address, protocol].filter(Boolean).join(" · ")}</Hint>}>
       {endpoints?.map(({ resource, weight = 0, draining, mirror }) => (
         <div key={resource}>
           <Group justify="space-between">

@@ -1,11 +1,10 @@
 import { Checkbox, Group, Stack, Text, TextInput } from "@mantine/core";
-import type { Message } from "../api/client";
 import { useSummaries } from "../api/queries";
 import { GroupLink, Hint, Loaded, NodeLinks, Panel, Status, statusLabel, useParam } from "../components/basics";
 import { DataTable, Pager, pageSize } from "../components/DataTable";
 import { Reason } from "../components/Reason";
-import { signalName } from "../signals";
-import { currentFault, groupStatus } from "../status";
+import { groupStatus, servingCount } from "../status";
+import { Cause, Traffic } from "./cells";
 
 export function GroupsByRisk() {
   const [search, setSearch] = useParam("search");
@@ -44,7 +43,7 @@ export function GroupsByRisk() {
     <Panel title="Groups by risk" actions={filters}>
       <Loaded query={query}>
         {({ groups, total = 0 }) => (
-          <Stack gap="sm" className={brief ? "brief-groups" : undefined}>
+          <Stack gap="sm" className={brief ? "groups brief-groups" : "groups"}>
             <DataTable
               name="Groups"
               server={{
@@ -72,7 +71,7 @@ export function GroupsByRisk() {
                 Group: (g) => (
                   <>
                     <GroupLink id={g.id} />
-                    <Text size="xs" c="dimmed" className="nowrap" visibleFrom="sm">
+                    <Text size="xs" c="dimmed" visibleFrom="sm">
                       {g.driver} · {g.autonomy}
                     </Text>
                   </>
@@ -80,11 +79,16 @@ export function GroupsByRisk() {
                 Status: (g) => (
                   <>
                     <Status of={g.stale ? "stale" : groupStatus(g)} />
+                    {g.instances && (
+                      <Text size="xs" c="dimmed" className="nowrap">
+                        {servingCount(g)}
+                      </Text>
+                    )}
                     {g.stale && <Hint>last known: {groupStatus(g)}</Hint>}
                   </>
                 ),
-                Cause: cause,
-                Instances: (g) => g.instances && `${g.serving ?? 0} of ${g.instances}`,
+                Cause: (g) => <Cause group={g} />,
+                Traffic: (g) => <Traffic group={g} />,
                 "Failure Score": ({ score }) =>
                   score && `${Math.round(score.percent ?? 0)}${score.stale ? " (stale)" : ""}`,
                 Protection: (g) => (
@@ -106,18 +110,4 @@ export function GroupsByRisk() {
       </Loaded>
     </Panel>
   );
-}
-
-function cause(group: Message<"GroupSummary">) {
-  const { instances = 0, serving = 0, score } = group;
-  const fault = currentFault(group);
-  if (fault)
-    return (
-      <Text lineClamp={4} miw={160} title={fault} style={{ overflowWrap: "anywhere" }}>
-        {fault}
-      </Text>
-    );
-  if (serving < instances) return `${instances - serving} not started`;
-  const top = score?.why?.[0];
-  return top && (score.percent ?? 0) >= 1 && <span title={top.reason}>{signalName(top.signal)}</span>;
 }

@@ -6,15 +6,15 @@ import { Holds, SetHold } from "../actions/holds";
 import { OperationActions } from "../actions/operations";
 import type { Message } from "../api/client";
 import { useHasRole, useOperations, useStatus, useSummaries } from "../api/queries";
-import { GroupLink, Hint, Loaded, Notice, Page, Panel, Status, To } from "../components/basics";
+import { Detail, GroupLink, Hint, Loaded, Notice, Page, Panel, Status, Time, To } from "../components/basics";
 import { DataTable } from "../components/DataTable";
 import { Reason } from "../components/Reason";
 import { ForecastPanel } from "../forecast/ForecastPanel";
 import { DiscoverButton, GetStarted } from "../pages/Discover";
 import { OperationLink, OperationTable } from "../pages/Operations";
-import { Alerts, TopAlerts } from "./Alerts";
+import { Alerts } from "./Alerts";
 import { GroupsByRisk } from "./GroupsByRisk";
-import { Totals } from "./Totals";
+import { Totals, useGroupTotals } from "./Totals";
 
 export function Overview() {
   const [, navigate] = useLocation();
@@ -23,6 +23,7 @@ export function Overview() {
   const operations = useOperations({ running: true });
   const unprotected = useSummaries({ unprotected: true, page_size: 4 });
   const approvals = operations.data?.filter(needsApproval) ?? [];
+  const down = useGroupTotals()?.down;
   const cluster = status.data;
   return (
     <Page
@@ -39,7 +40,6 @@ export function Overview() {
     >
       {cluster && !cluster.groups && <GetStarted />}
       <EnvironmentNotices />
-      <Holds holds={cluster?.holds} />
       {cluster?.storms?.map((storm) => (
         <Notice
           key={storm.environment}
@@ -50,25 +50,34 @@ export function Overview() {
         </Notice>
       ))}
       <Totals unprotected={unprotected.data && (unprotected.data.total ?? 0)} />
-      {approvals.length > 0 && (
-        <Panel title="Pending approvals">
-          <DataTable
-            name="Approvals"
-            rows={approvals}
-            rowKey={(op) => op.id}
-            empty=""
-            columns={{
-              Group: (op) => <GroupLink id={op.group} />,
-              Operation: { cell: (op) => <OperationLink operation={op} />, value: (op) => op.kind },
-              Reason: (op) => <Reason text={op.reason} />,
-              Actions: (op) => <OperationActions operation={op} />,
-            }}
-          />
-        </Panel>
-      )}
-      <div className="columns">
+      <div className="columns wide">
         <Stack>
           <GroupsByRisk />
+          {/* These come first, unless they could push a group that is down off the first screen. */}
+          <Stack className="waiting" style={{ order: down ? 0 : -1 }}>
+            <Holds holds={cluster?.holds} />
+            {approvals.length > 0 && (
+              <Panel title="Pending approvals">
+                <DataTable
+                  name="Approvals"
+                  rows={approvals}
+                  rowKey={(op) => op.id}
+                  empty=""
+                  columns={{
+                    Group: (op) => <GroupLink id={op.group} />,
+                    Operation: { cell: (op) => <OperationLink operation={op} />, value: (op) => op.kind },
+                    Proposed: (op) => (
+                      <>
+                        <Time at={op.created_at} />
+                        <Detail text={op.reason} />
+                      </>
+                    ),
+                    Actions: (op) => <OperationActions operation={op} />,
+                  }}
+                />
+              </Panel>
+            )}
+          </Stack>
           <Panel title="Running operations">
             <Loaded query={operations}>
               {(all) => (
@@ -76,14 +85,13 @@ export function Overview() {
               )}
             </Loaded>
           </Panel>
+        </Stack>
+        <Stack>
           <div id="alerts">
             <Panel title="Alerts">
               <Loaded query={status}>{({ alert_list }) => <Alerts alerts={alert_list} />}</Loaded>
             </Panel>
           </div>
-        </Stack>
-        <Stack>
-          <TopAlerts alerts={cluster?.alert_list} />
           <ForecastPanel />
           <Panel title="Unprotected groups">
             <Loaded query={unprotected}>{(page) => <Unprotected {...page} />}</Loaded>

@@ -30,10 +30,13 @@ function Total({ name, value, tone, href, of }: TotalProps) {
   );
 }
 
+/** The same query as the unfiltered table, so that both share one request. */
+export const useGroupTotals = () =>
+  useSummaries({ search: "", unprotected: false, order_by: "", offset: 0, page_size: pageSize }).data;
+
 export function Totals({ unprotected }: { unprotected?: number }) {
   const cluster = useStatus().data;
-  // The same query as the unfiltered table, so that both share one request.
-  const groups = useSummaries({ search: "", unprotected: false, order_by: "", offset: 0, page_size: pageSize }).data;
+  const groups = useGroupTotals();
   const { alert_list: alerts = [], nodes = 0, nodes_connected: connected } = cluster ?? {};
   return (
     <SimpleGrid cols={{ base: 3, sm: 6 }} spacing="xs">

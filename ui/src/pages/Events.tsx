@@ -32,6 +32,7 @@ export function Events() {
           {({ events }) => (
             <DataTable
               name="Event list"
+              compact
               filter={false}
               rowKey={(e) => `${e.index}.${e.seq}`}
               empty="No matching events."

@@ -21,7 +21,9 @@ export function Models() {
       </Group>
       <Loaded query={query}>
         {({ models }) =>
-          models?.map((model) => <Model key={model.version} model={model} />) ?? (
+          models
+            ?.toSorted((a, b) => Number(b.standing === "acts") - Number(a.standing === "acts"))
+            .map((model) => <Model key={model.version} model={model} />) ?? (
             <Hint>The leader has not registered its models yet.</Hint>
           )
         }

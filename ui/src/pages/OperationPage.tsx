@@ -1,13 +1,14 @@
 import { Progress, Stack, Text, Title } from "@mantine/core";
 import type { Message } from "../api/client";
-import { useHistory, useOperation } from "../api/queries";
-import { Hint, Loaded, Notice, Page, Panel, To } from "../components/basics";
+import { useGroup, useHistorySince, useOperation } from "../api/queries";
+import { Hint, Loaded, Page, Notice, Panel, Status, To } from "../components/basics";
 import { CanaryChecks } from "../components/CanaryChecks";
 import { Chart, toLine } from "../components/Chart";
 import { OperationTimeline } from "../components/OperationTimeline";
 import { Plan } from "../components/Plan";
 import { TrafficComparison } from "../components/TrafficComparison";
-import { label, seconds, unix } from "../format";
+import { quantity, seconds, unix } from "../format";
+import { operationName } from "../operations";
 
 export default function OperationPage({ id }: { id: string }) {
   const query = useOperation(id);
@@ -15,13 +16,19 @@ export default function OperationPage({ id }: { id: string }) {
     <Loaded query={query}>
       {({ operation = {}, decision, waiting }) => (
         <Page
-          title={`${label(operation.kind)} of ${operation.group}`}
-          badges={<Hint>{id}</Hint>}
+          title={`${operationName(operation)} of ${operation.group}`}
+          badges={
+            <>
+              <Status of={operation.state} />
+              <Hint>{id}</Hint>
+            </>
+          }
           actions={<To href={`/groups/${operation.group}`}>Open the group</To>}
         >
+          {operation.error && <Notice tone="warn">{operation.error}</Notice>}
           <div className="columns">
             <Stack>
-              {operation.source && operation.destination && <Comparison operation={operation} waiting={waiting} />}
+              {operation.source && operation.destination && <Comparison operation={operation} />}
               <Panel title="Decision">
                 {decision ? (
                   <Plan
@@ -44,6 +51,26 @@ export default function OperationPage({ id }: { id: string }) {
   );
 }
 
+/** A rollout's steps are percentages of one instance's traffic. This converts them to shares of the group's. */
+function CanaryShare({ operation }: { operation: Message<"Operation"> }) {
+  const { group = "", rollout, progress, weight = 0, ended_at: ended } = operation;
+  const declared = useGroup(group).data?.group?.instances;
+  const instances = progress?.total ?? declared ?? 1;
+  const share = (percent: number) => quantity(percent / instances / 100, "ratio");
+  return (
+    <>
+      <Text style={{ overflowWrap: "anywhere" }}>
+        Release <b>{rollout?.artifact}</b> {ended ? "reached" : "receives"} <b>{share(weight)}</b> of the group’s
+        traffic.
+      </Text>
+      <Progress aria-label="Traffic share of the canary" value={weight / instances} />
+      <Hint>
+        Steps: {rollout?.steps?.join("%, ")}%{instances > 1 && ` of the traffic of one of the ${instances} instances`}.
+      </Hint>
+    </>
+  );
+}
+
 const titles: Record<string, string> = {
   score: "Failure Score",
   "latency.level": "Latency reported by the service (p99)",
@@ -51,37 +78,21 @@ const titles: Record<string, string> = {
 };
 
 /** The source and the destination side by side, on the signals that canary analysis uses. */
-function Comparison({ operation, waiting }: { operation: Message<"Operation">; waiting?: string }) {
-  const { rollout, source, destination, baseline, weight = 0 } = operation;
-  const canary = rollout?.artifact && !(operation.progress?.round && (operation.progress.total ?? 0) > 1);
+function Comparison({ operation }: { operation: Message<"Operation"> }) {
+  const { rollout, source, destination, baseline } = operation;
+  const canary =
+    rollout?.artifact &&
+    !(operation.progress?.proven && operation.progress.round && (operation.progress.total ?? 0) > 1);
   const from = unix(operation.created_at) - 30;
-  const query = useHistory(
-    operation.group ?? "",
-    [900, 10_800].find((span) => span > Date.now() / 1000 - from) ?? 86_400,
-  );
+  const query = useHistorySince(operation.group ?? "", from);
   const roles = new Map([
     [source, canary ? "current" : "source"],
     [destination, canary ? "canary" : "destination"],
     [baseline, "baseline"],
   ]);
-  const analyzed = operation.steps?.findLast((step) => step.ended && /^(ramp|mirror)/.test(step.name ?? ""));
-  const verdict = operation.error ?? waiting ?? analyzed?.message;
   return (
     <Panel title={canary ? "Canary comparison" : "Source and destination"}>
-      {canary && (
-        <>
-          <Text>
-            Release <b>{rollout.artifact}</b> reached {weight}% of one instance’s traffic. Steps:{" "}
-            {rollout.steps?.join("%, ")}%.
-          </Text>
-          <Progress aria-label="Traffic share of the canary" value={weight} />
-          {verdict && (
-            <Notice tone={operation.error ? "warn" : "info"} title="Analysis">
-              {verdict}
-            </Notice>
-          )}
-        </>
-      )}
+      {canary && <CanaryShare operation={operation} />}
       <CanaryChecks checks={operation.checks} />
       <Loaded query={query}>
         {({ series = [], at }) => {
@@ -94,8 +105,8 @@ function Comparison({ operation, waiting }: { operation: Message<"Operation">; w
             return <Hint>No metrics are stored for this period. History is kept for 24 hours.</Hint>;
           return (
             <>
-              <TrafficComparison roles={roles} series={own} range={[from, until]} />
-              <div className="tiles charts">
+              <TrafficComparison operation={operation} roles={roles} series={own} range={[from, until]} />
+              <div className="tiles">
                 {signals.map((signal) => {
                   const sides = own.filter((s) => s.signal === signal);
                   const name = titles[signal] ?? `Response time of ${signal.replace(".", " ")}`;
@@ -104,10 +115,20 @@ function Comparison({ operation, waiting }: { operation: Message<"Operation">; w
                       <Title order={3}>{name}</Title>
                       <Chart
                         name={name}
-                        height={160}
+                        height={110}
+                        hideLatest={!!operation.ended_at}
                         unit={sides[0]?.unit}
                         range={[from - seconds(sides[0]?.step), until]}
-                        lines={sides.map((s) => ({ ...toLine(s), name: `${s.resource} (${roles.get(s.resource)})` }))}
+                        lines={[...roles].flatMap(([id, role]) =>
+                          sides
+                            .filter((s) => s.resource === id)
+                            .map((s) => ({
+                              ...toLine(s),
+                              name: `${id} (${role})`,
+                              dashed: id === source,
+                              failures: signal === "errors.rate",
+                            })),
+                        )}
                       />
                     </div>
                   );

@@ -1,43 +1,59 @@
+import { Checkbox } from "@mantine/core";
+import { useState } from "react";
 import type { Message } from "../api/client";
 import { useOperations } from "../api/queries";
 import { GroupLink, Loaded, NodeLink, Page, Panel, Status, Time, To } from "../components/basics";
 import { DataTable } from "../components/DataTable";
 import { instancesUpdated } from "../components/RolloutProgress";
-import { label } from "../format";
+import { isRoutineDrill, operationName } from "../operations";
 
 export const OperationLink = ({ operation }: { operation: Message<"Operation"> }) => (
-  <To href={`/operations/${operation.id}`}>{label(operation.kind)}</To>
+  <To href={`/operations/${operation.id}`}>{operationName(operation)}</To>
 );
 
-export function OperationTable({ operations, empty }: { operations?: Message<"Operation">[]; empty: string }) {
+export function OperationTable({ operations = [], empty }: { operations?: Message<"Operation">[]; empty: string }) {
+  const [withDrills, setWithDrills] = useState(false);
+  const drills = operations.filter(isRoutineDrill).length;
   return (
-    <DataTable
-      name="Operation list"
-      rows={operations}
-      rowKey={(op) => op.id}
-      empty={empty}
-      columns={{
-        Operation: {
-          value: (op) => `${label(op.kind)} ${op.rollout?.artifact ?? ""}`,
-          cell: (op) => (
+    <>
+      {drills > 0 && (
+        <Checkbox
+          size="xs"
+          label={`Show passed drills (${drills})`}
+          checked={withDrills}
+          onChange={(event) => setWithDrills(event.target.checked)}
+        />
+      )}
+      <DataTable
+        name="Operation list"
+        compact
+        rows={operations.filter((op) => withDrills || !isRoutineDrill(op))}
+        rowKey={(op) => op.id}
+        empty={empty}
+        columns={{
+          Operation: {
+            value: (op) => `${operationName(op)} ${op.rollout?.artifact ?? ""}`,
+            cell: (op) => (
+              <>
+                <OperationLink operation={op} />{" "}
+                <span style={{ overflowWrap: "anywhere" }}>{op.rollout?.artifact}</span>
+              </>
+            ),
+          },
+          Group: (op) => <GroupLink id={op.group} />,
+          State: (op) => (
             <>
-              <OperationLink operation={op} /> {op.rollout?.artifact}
+              <Status of={op.state} /> {op.state === "running" && op.step}
             </>
           ),
-        },
-        Group: (op) => <GroupLink id={op.group} />,
-        State: (op) => (
-          <>
-            <Status of={op.state} /> {op.state === "running" && op.step}
-          </>
-        ),
-        Resources: (op) =>
-          op.progress ? instancesUpdated(op.progress) : [op.source, op.destination].filter(Boolean).join(" → "),
-        "To node": (op) => <NodeLink id={op.node} />,
-        "Requested by": (op) => op.requested_by,
-        Started: (op) => <Time at={op.created_at} />,
-      }}
-    />
+          Resources: (op) =>
+            op.progress ? instancesUpdated(op.progress) : [op.source, op.destination].filter(Boolean).join(" → "),
+          "To node": (op) => <NodeLink id={op.node} />,
+          "Requested by": (op) => op.requested_by,
+          Started: (op) => <Time at={op.created_at} />,
+        }}
+      />
+    </>
   );
 }
 
@@ -48,10 +64,7 @@ export function Operations() {
       <Panel title="Recent operations">
         <Loaded query={query}>
           {(all) => (
-            <OperationTable
-              operations={all}
-              empty="No operations yet. Provisioning, moves, drills and restarts appear here."
-            />
+            <OperationTable operations={all} empty="No operations yet. Starts, moves and restarts appear here." />
           )}
         </Loaded>
       </Panel>

@@ -3,7 +3,7 @@ import { useMutation, useQuery } from "@tanstack/react-query";
 import { api, call } from "../api/client";
 import { Loaded, Notice, Panel, Time, useParam } from "../components/basics";
 import { DataTable } from "../components/DataTable";
-import { download } from "./download";
+import { download } from "../download";
 
 const fetchPage = (query: { newest_first?: boolean; page_token?: string }) =>
   call(api.GET("/v1/audit", { params: { query: { page_size: 500, ...query } } }));

@@ -7,7 +7,7 @@ import { useHasRole, useIdentity } from "../api/queries";
 import { Hint, Loaded, Notice, Page, Panel, Time } from "../components/basics";
 import { Approvals } from "./Approvals";
 import { Audit } from "./Audit";
-import { download } from "./download";
+import { download } from "../download";
 import { roleText } from "./roles";
 import { Users } from "./Users";
 
