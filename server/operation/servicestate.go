@@ -23,13 +23,13 @@ func (r run) stopInstance() Step {
 		}
 		return do(r.advance(string(forestall.VerbFence), "%s", message))
 	case string(forestall.VerbFence):
-		res, pending, failure := r.runOn(r.src.Node, forestall.VerbFence, stopLimit(r.spec))
+		res, pending, failure := r.runOn(r.src.Node, forestall.VerbFence, r.plannedStopLimit(r.src))
 		switch {
 		case pending != nil:
 			return *pending
 		case failure != "" || !res.Empty:
 			return r.fail("cannot stop %s: %s", r.src.ID, cmp.Or(failure, res.Message))
-		case r.v.Seen[r.src.ID].Running == "yes" && !r.agentSilent(r.src) && r.waited() < stopLimit(r.spec):
+		case r.v.Seen[r.src.ID].Running == "yes" && !r.agentSilent(r.src) && r.waited() < r.plannedStopLimit(r.src):
 			return wait("waiting for %s to report that %s has stopped", r.src.Node, r.src.ID)
 		}
 		return do(r.end())

@@ -138,7 +138,7 @@ func (r run) queueingRoute() fsm.PutRoute {
 // stopSource stops the source gracefully and obtains its final replication position. The
 // confirmed stop is the fencing proof, and the next writer must reach that position.
 func (r run) stopSource() Step {
-	t := r.task(forestall.VerbFence, r.src, stopLimit(r.spec))
+	t := r.task(forestall.VerbFence, r.src, r.plannedStopLimit(r.src))
 	t.How, t.Source = forestall.FenceGraceful, r.dst.Address // the stop waits for no other standby
 	res, done, failure := r.outcome(t)
 	switch {

@@ -42,6 +42,19 @@ func stopLimit(spec forestall.GroupSpec) time.Duration {
 	return retireWithin
 }
 
+// unitStopWithin limits the planned stop of a systemd unit, whose own TimeoutStopSec usually ends it
+// much earlier. The leader does not know that setting, so it allows the longest process.stop_grace.
+const unitStopWithin = 10*time.Minute + retireWithin/2
+
+// plannedStopLimit is like stopLimit, but waits for a systemd unit while the agent of res is connected.
+// The repair of a failing source does not wait that long.
+func (r run) plannedStopLimit(res forestall.Resource) time.Duration {
+	if r.spec.Systemd != nil && r.v.Connected[res.Node] && !r.urgent() {
+		return unitStopWithin
+	}
+	return stopLimit(r.spec)
+}
+
 // reconfigureLimit returns the time limit for restarting one member. The agent reserves a third
 // of it for a start with the previous configuration.
 func reconfigureLimit(spec forestall.GroupSpec) time.Duration {

@@ -46,6 +46,9 @@ func StepDeadline(s fsm.State, op forestall.Operation) time.Time {
 	if op.Step == "rejoin" && g.Spec.Capabilities().RejoinCopies {
 		return StepStart(op).Add(copyWithin + taskSlack)
 	}
+	if verb, _, _ := strings.Cut(op.Step, "-"); g.Spec.Systemd != nil && op.Kind != forestall.Failover && (verb == "stop" || verb == "fence") {
+		return StepStart(op).Add(unitStopWithin + taskSlack)
+	}
 	if op.Rollout != nil {
 		soak := op.Rollout.Soak
 		verb, _, _ := strings.Cut(op.Step, "-")

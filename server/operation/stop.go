@@ -188,6 +188,9 @@ func (r run) retiring(res forestall.Resource) fsm.Transition {
 // then, the result is not Done and the step is the wait or retry.
 func (r run) runUntilOK(verb forestall.TaskVerb, check func(forestall.TaskResult) string) (forestall.TaskResult, Step) {
 	t := r.task(verb, r.dst, stopLimit(r.spec))
+	if verb == forestall.VerbFence {
+		t.Timeout = forestall.Duration(r.plannedStopLimit(r.dst))
+	}
 	res, done, why := r.outcome(t)
 	if !done || !res.Done && !r.v.Connected[t.Node] { // keep the same task until the agent reconnects
 		s := r.inFlight(t, res)

@@ -32,6 +32,9 @@ func StopInactiveWorkers(s fsm.State, g forestall.Group, seen map[forestall.Reso
 	}
 	op, _ := s.Operation(g.Operation)
 	limit := stopLimit(g.Spec)
+	if g.Spec.Systemd != nil {
+		limit = unitStopWithin
+	}
 	for _, m := range s.ResourcesOf(g.Spec.ID) {
 		inactive := m.Phase == forestall.Quarantine || m.Phase == forestall.Steady && m.Tier == forestall.Cold
 		if !g.Spec.IsWorker() {
