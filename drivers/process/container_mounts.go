@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -16,6 +15,7 @@ import (
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/internal/engine"
 	"github.com/forestall/forestall/drivers/owned"
+	"github.com/forestall/forestall/internal/host/command"
 	"github.com/forestall/forestall/internal/host/procset"
 )
 
@@ -118,7 +118,7 @@ func (d *Driver) createVolume(ctx context.Context, ref drivers.Ref, image engine
 
 // copyTree copies a directory with its owners and modes.
 func copyTree(ctx context.Context, from, to string) error {
-	if out, err := exec.CommandContext(ctx, "cp", "-a", "--", from+"/.", to).CombinedOutput(); err != nil {
+	if out, err := command.New(ctx, []string{"cp", "-a", "--", from + "/.", to}).CombinedOutput(); err != nil {
 		return fmt.Errorf("copy %s: %w: %s", from, err, out)
 	}
 	return nil
