@@ -11,8 +11,8 @@ import (
 const (
 	// ClassScaleOut is the class of a decision to add an instance for the load.
 	ClassScaleOut = "scale-out"
-	// EventScaled is emitted when the load changes the number of instances that a group should have.
-	EventScaled = "group.scaled"
+	// eventScaled is emitted when the load changes the number of instances that a group should have.
+	eventScaled = "group.scaled"
 )
 
 // Demand holds what is known about a group's request rate and capacity.
@@ -64,7 +64,7 @@ func (t *tx) scale(c Scale) error {
 		g.ScaledTo = 0
 	}
 	if t.putGroupRecord(g); c.Instances != before {
-		t.emit(EventScaled, info, forestall.Event{Group: c.Group}, c, "scaling %s from %d to %d instances: %s", c.Group, before, c.Instances, c.Reason)
+		t.emit(eventScaled, info, forestall.Event{Group: c.Group}, c, "scaling %s from %d to %d instances: %s", c.Group, before, c.Instances, c.Reason)
 	}
 	return nil
 }
