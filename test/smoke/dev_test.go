@@ -20,10 +20,13 @@ import (
 // TestDevRunsScenariosHeadless runs demo scenarios without a terminal. It checks the report
 // and the exit code, and that no process or file is left behind.
 func TestDevRunsScenariosHeadless(t *testing.T) {
-	dir := tempDir(t)
+	dir, scenarios := tempDir(t), "kill" // TestDemoMovesBeforeTheCrash covers a predicted move
+	if os.Getenv("FORESTALL_SMOKE_LONG") == "1" {
+		scenarios = "memory-leak,kill"
+	}
 	p := &local.Process{
 		Name: "dev", Log: filepath.Join(dir, "dev.log"),
-		Args: []string{"bash", "-c", `exec "$0" dev --scenario memory-leak,kill --headless --output json --seed 11 > report.json`, filepath.Join(programs(t), "forestall")},
+		Args: []string{"bash", "-c", `exec "$0" dev --scenario "$1" --headless --output json --seed 11 > report.json`, filepath.Join(programs(t), "forestall"), scenarios},
 		Dir:  dir, Env: append(exec.Command("true").Environ(), "TMPDIR="+dir),
 	}
 	if err := p.Start(); err != nil {
@@ -59,15 +62,17 @@ func TestDevRunsScenariosHeadless(t *testing.T) {
 	if err := json.Unmarshal([]byte(lines[len(lines)-1]), &report); err != nil {
 		t.Fatalf("the last line is not a report: %v: %s", err, lines[len(lines)-1])
 	}
-	if !report.Passed || report.Seed != 11 || len(report.Scenarios) != 2 || report.Scenarios[0].Name != "memory-leak" || report.Scenarios[1].Name != "kill" {
-		t.Errorf("the report does not show that both scenarios passed: %s", out)
-	}
+	var ran []string
 	for _, s := range report.Scenarios {
+		ran = append(ran, s.Name)
 		for _, l := range s.Lives {
 			if !s.Passed || l.Load.OK == 0 {
 				t.Errorf("%s: passed %v, load %+v", s.Name, s.Passed, l.Load)
 			}
 		}
+	}
+	if !report.Passed || report.Seed != 11 || strings.Join(ran, ",") != scenarios {
+		t.Errorf("the report does not show that %s passed: %s", scenarios, out)
 	}
 	for _, pid := range local.Below(dir) {
 		t.Errorf("left behind: process %d: %s", pid, local.Command(pid))

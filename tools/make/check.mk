@@ -60,7 +60,7 @@ compile-race: # fills the build cache while other suites wait
 check-race:
 	CGO_ENABLED=1 go test -race -vet=off $(WATCHED)
 
-# These scenarios use both cores, so no other suite in real time runs beside them.
+# The scenario uses both cores, so no other suite in real time runs beside it. check-long adds a second one.
 check-dev:
 	@$(MAKE) smoke SMOKE=-run=DevRunsScenariosHeadless
 
