@@ -1,5 +1,5 @@
 // Command forestall-provider-ec2 creates hosts as Amazon EC2 instances. The server runs it
-// with one JSON request on standard input; see docs/providers.md.
+// with one JSON request on standard input; see docs/reference/providers.md.
 package main
 
 import (

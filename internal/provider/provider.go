@@ -1,6 +1,6 @@
 // Package provider defines the contract between the leader and the code that creates hosts.
 // The JSON forms of Request and Response are the public contract of the exec provider; see
-// docs/providers.md.
+// docs/reference/providers.md.
 package provider
 
 import (

@@ -12,7 +12,7 @@ EC2      := ./cmd/provider-ec2 ./internal/provider/ec2
 EC2_SUMS  = { git grep -l --untracked -e '^//go:build ec2' -- '*.go'; ls internal/provider/*.go $(EC2:=/*.go) tools/lint/go.sum; } | LC_ALL=C sort | xargs sha256sum; \
 	grep -E '^go |github.com/aws/' go.mod | sha256sum
 
-lint: tools/node_modules/.stamp ## Check Go and .proto files: vet, staticcheck, gofumpt, buf lint
+lint: tools/node_modules/.stamp ## Check Go and .proto files: vet, staticcheck, gofumpt, buf lint; errcheck and limits for new files
 	@packages=$$(go list -tags grpcnotrace,smoke ./... | grep -vxFf <(go list -find $(EC2) ./api/forestallpb)); \
 		echo "lint: go vet and staticcheck"; $(call vet,$(TEST_TAGS),$$packages,./api/forestallpb)
 	@sums=$$($(EC2_SUMS)); if [ "$$sums" != "$$(cat tools/lint/ec2.sum)" ]; then \
@@ -20,6 +20,8 @@ lint: tools/node_modules/.stamp ## Check Go and .proto files: vet, staticcheck, 
 		$(call vet,ec2,$(EC2) ./server/internal/capacity) || exit; \
 		echo "$$sums" >tools/lint/ec2.sum; \
 	fi
+	@echo "lint: errcheck, line length and size of new files; new exports"; \
+		go test -vet=off -tags grpcnotrace,$(TEST_TAGS) -count=1 -run '^Test(New|ErrorCheck)' ./internal/testkit/archtest
 	@unformatted=$$($(LINT) gofumpt -l doc.go ui/*.go $$(ls -d */ | grep -Ev "^(bin|ui)/")); \
 	if [ -n "$$unformatted" ]; then \
 		echo "lint: run '$(LINT) gofumpt -w' on:"; echo "$$unformatted"; exit 1; \

@@ -1,7 +1,8 @@
 // Package archtest enforces the module's import rules, which are listed in table.go.
 // It also checks that pure packages use no clock, global randomness, goroutines or
 // mutable package state, and that every package has a doc comment. To allow a new
-// import, change the table and give the reason there.
+// import, change the table and give the reason there. Its tests also limit new files and new
+// exported names, as docs/dev/testing.md describes.
 package archtest
 
 import (
