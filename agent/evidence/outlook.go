@@ -6,6 +6,7 @@ import (
 
 	"github.com/forestall/forestall/agent/collect"
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/problem"
 	"github.com/forestall/forestall/internal/series/history"
 	"github.com/forestall/forestall/scoring/detect"
 	"github.com/forestall/forestall/scoring/outlook"
@@ -89,7 +90,9 @@ func (w *writer) outlook(s *series, short *forestall.Evidence) {
 // DescribeOutlook explains the long-term forecast f, given the latest sample of its series.
 func DescribeOutlook(s collect.Sample, f outlook.Forecast, now time.Time) string {
 	seconds := func(n int64) string { return span(max(0, time.Duration(n)*time.Second)) }
-	until := func(at int64) string { return seconds(at - now.Unix()) }
+	until := func(at int64) forestall.Duration {
+		return forestall.Duration(max(0, time.Duration(at-now.Unix())*time.Second))
+	}
 	used, growth := text(nil, subjectOf(&s), " ", of(s.Value, s.Limit, s.Unit)), ""
 	switch {
 	case f.Horizon == 0:
@@ -106,5 +109,5 @@ func DescribeOutlook(s collect.Sample, f outlook.Forecast, now time.Time) string
 		growth = text(nil, ", +", figure(f.Slope*float64(unit), s.Unit), name, " for ", seconds(f.Lasted))
 	}
 	subject := map[int64]string{0: "limit", history.Day: "the daily peak reaches the limit", history.Week: "the weekly peak reaches the limit"}[f.Period]
-	return text(nil, used, growth, ": ", subject, " in ", until(f.Expected), " (", until(f.Earliest), "..", until(f.Latest), ")")
+	return text(nil, used, growth, ": at this rate, ", subject, " ", problem.In(forestall.Forecast{Lower: until(f.Earliest), Median: until(f.Expected), Upper: until(f.Latest)}))
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/forestall/forestall/agent/collect"
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/problem"
 	"github.com/forestall/forestall/scoring/detect"
 )
 
@@ -157,7 +158,7 @@ func (w *writer) addForecast(s *series, signal string) {
 			slows = ", slowing"
 		}
 		e.Reason = text(nil, subjectOf(&s.sample), " ", of(v, limit, s.sample.Unit), ", +", speed(trend.Slope, s.sample.Unit), " for ", span(trend.Lasted), slows,
-			": limit in ", span(f.Median.D()), " (", span(f.Lower.D()), "..", span(f.Upper.D()), ")")
+			": at this rate, limit ", problem.In(f))
 	}
 	if doubt := s.sample.Doubt; ok && doubt > 0 && doubt <= 1 && !s.poolLeaks(w.at) {
 		e.Value *= 1 - doubt

@@ -63,6 +63,8 @@ type Client struct {
 	Proposals forestallpb.ProposalsClient
 	// Diagnostics returns logs and probe results.
 	Diagnostics forestallpb.DiagnosticsClient
+	// Incidents returns the timelines of incidents.
+	Incidents forestallpb.IncidentsClient
 	// Cost has the calls for spend, what-if plans and hosts.
 	Cost forestallpb.CostClient
 	// Monitoring has the calls for external alerts, scrape targets and installation checks.
@@ -130,6 +132,7 @@ func Dial(cfg Config) (*Client, error) {
 		Discovery:          forestallpb.NewDiscoveryClient(conn),
 		Proposals:          forestallpb.NewProposalsClient(conn),
 		Diagnostics:        forestallpb.NewDiagnosticsClient(conn),
+		Incidents:          forestallpb.NewIncidentsClient(conn),
 		Cost:               forestallpb.NewCostClient(conn),
 		Monitoring:         forestallpb.NewMonitoringClient(conn),
 		Notifications:      forestallpb.NewNotificationsClient(conn),

@@ -481,320 +481,6 @@ func (x *ProbeResult) GetAt() *timestamppb.Timestamp {
 	return nil
 }
 
-type GetIncidentRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Group         string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
-	At            *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=at,proto3" json:"at,omitempty"` // selects the last incident that began by this time; default: the latest
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *GetIncidentRequest) Reset() {
-	*x = GetIncidentRequest{}
-	mi := &file_forestall_v1_diagnostics_proto_msgTypes[7]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *GetIncidentRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*GetIncidentRequest) ProtoMessage() {}
-
-func (x *GetIncidentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_diagnostics_proto_msgTypes[7]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use GetIncidentRequest.ProtoReflect.Descriptor instead.
-func (*GetIncidentRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_diagnostics_proto_rawDescGZIP(), []int{7}
-}
-
-func (x *GetIncidentRequest) GetGroup() string {
-	if x != nil {
-		return x.Group
-	}
-	return ""
-}
-
-func (x *GetIncidentRequest) GetAt() *timestamppb.Timestamp {
-	if x != nil {
-		return x.At
-	}
-	return nil
-}
-
-type GetIncidentResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Incident      *Incident              `protobuf:"bytes,1,opt,name=incident,proto3" json:"incident,omitempty"`   // absent if there is none
-	Incidents     []*Incident            `protobuf:"bytes,2,rep,name=incidents,proto3" json:"incidents,omitempty"` // all that are still known, newest first, without their entries
-	Markdown      string                 `protobuf:"bytes,3,opt,name=markdown,proto3" json:"markdown,omitempty"`   // the incident as a document for a post-mortem
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *GetIncidentResponse) Reset() {
-	*x = GetIncidentResponse{}
-	mi := &file_forestall_v1_diagnostics_proto_msgTypes[8]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *GetIncidentResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*GetIncidentResponse) ProtoMessage() {}
-
-func (x *GetIncidentResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_diagnostics_proto_msgTypes[8]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use GetIncidentResponse.ProtoReflect.Descriptor instead.
-func (*GetIncidentResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_diagnostics_proto_rawDescGZIP(), []int{8}
-}
-
-func (x *GetIncidentResponse) GetIncident() *Incident {
-	if x != nil {
-		return x.Incident
-	}
-	return nil
-}
-
-func (x *GetIncidentResponse) GetIncidents() []*Incident {
-	if x != nil {
-		return x.Incidents
-	}
-	return nil
-}
-
-func (x *GetIncidentResponse) GetMarkdown() string {
-	if x != nil {
-		return x.Markdown
-	}
-	return ""
-}
-
-// Incident is a period from the first sign of trouble in a group to its recovery.
-type Incident struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	Group          string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
-	Began          *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=began,proto3" json:"began,omitempty"`
-	Ended          *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=ended,proto3" json:"ended,omitempty"`                                           // absent while it continues
-	Cause          string                 `protobuf:"bytes,4,opt,name=cause,proto3" json:"cause,omitempty"`                                           // one sentence
-	Impact         string                 `protobuf:"bytes,5,opt,name=impact,proto3" json:"impact,omitempty"`                                         // what its clients got
-	FailedRequests float64                `protobuf:"fixed64,6,opt,name=failed_requests,json=failedRequests,proto3" json:"failed_requests,omitempty"` // estimated from the routers' history; 0 if none or unknown
-	DataLoss       string                 `protobuf:"bytes,7,opt,name=data_loss,json=dataLoss,proto3" json:"data_loss,omitempty"`                     // none, possible or unknown
-	DataLossDetail string                 `protobuf:"bytes,8,opt,name=data_loss_detail,json=dataLossDetail,proto3" json:"data_loss_detail,omitempty"`
-	Entries        []*IncidentEntry       `protobuf:"bytes,9,rep,name=entries,proto3" json:"entries,omitempty"` // oldest first
-	Gaps           string                 `protobuf:"bytes,10,opt,name=gaps,proto3" json:"gaps,omitempty"`      // what is no longer known about it, or empty
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
-}
-
-func (x *Incident) Reset() {
-	*x = Incident{}
-	mi := &file_forestall_v1_diagnostics_proto_msgTypes[9]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Incident) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Incident) ProtoMessage() {}
-
-func (x *Incident) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_diagnostics_proto_msgTypes[9]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Incident.ProtoReflect.Descriptor instead.
-func (*Incident) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_diagnostics_proto_rawDescGZIP(), []int{9}
-}
-
-func (x *Incident) GetGroup() string {
-	if x != nil {
-		return x.Group
-	}
-	return ""
-}
-
-func (x *Incident) GetBegan() *timestamppb.Timestamp {
-	if x != nil {
-		return x.Began
-	}
-	return nil
-}
-
-func (x *Incident) GetEnded() *timestamppb.Timestamp {
-	if x != nil {
-		return x.Ended
-	}
-	return nil
-}
-
-func (x *Incident) GetCause() string {
-	if x != nil {
-		return x.Cause
-	}
-	return ""
-}
-
-func (x *Incident) GetImpact() string {
-	if x != nil {
-		return x.Impact
-	}
-	return ""
-}
-
-func (x *Incident) GetFailedRequests() float64 {
-	if x != nil {
-		return x.FailedRequests
-	}
-	return 0
-}
-
-func (x *Incident) GetDataLoss() string {
-	if x != nil {
-		return x.DataLoss
-	}
-	return ""
-}
-
-func (x *Incident) GetDataLossDetail() string {
-	if x != nil {
-		return x.DataLossDetail
-	}
-	return ""
-}
-
-func (x *Incident) GetEntries() []*IncidentEntry {
-	if x != nil {
-		return x.Entries
-	}
-	return nil
-}
-
-func (x *Incident) GetGaps() string {
-	if x != nil {
-		return x.Gaps
-	}
-	return ""
-}
-
-type IncidentEntry struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	At    *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"`
-	// warning, fault, alert, decision, operation, step, requests, data-loss, change or recovery
-	Kind          string `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
-	Severity      string `protobuf:"bytes,3,opt,name=severity,proto3" json:"severity,omitempty"` // info, warning or critical
-	Text          string `protobuf:"bytes,4,opt,name=text,proto3" json:"text,omitempty"`
-	Detail        string `protobuf:"bytes,5,opt,name=detail,proto3" json:"detail,omitempty"`
-	Operation     string `protobuf:"bytes,6,opt,name=operation,proto3" json:"operation,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *IncidentEntry) Reset() {
-	*x = IncidentEntry{}
-	mi := &file_forestall_v1_diagnostics_proto_msgTypes[10]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *IncidentEntry) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*IncidentEntry) ProtoMessage() {}
-
-func (x *IncidentEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_diagnostics_proto_msgTypes[10]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use IncidentEntry.ProtoReflect.Descriptor instead.
-func (*IncidentEntry) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_diagnostics_proto_rawDescGZIP(), []int{10}
-}
-
-func (x *IncidentEntry) GetAt() *timestamppb.Timestamp {
-	if x != nil {
-		return x.At
-	}
-	return nil
-}
-
-func (x *IncidentEntry) GetKind() string {
-	if x != nil {
-		return x.Kind
-	}
-	return ""
-}
-
-func (x *IncidentEntry) GetSeverity() string {
-	if x != nil {
-		return x.Severity
-	}
-	return ""
-}
-
-func (x *IncidentEntry) GetText() string {
-	if x != nil {
-		return x.Text
-	}
-	return ""
-}
-
-func (x *IncidentEntry) GetDetail() string {
-	if x != nil {
-		return x.Detail
-	}
-	return ""
-}
-
-func (x *IncidentEntry) GetOperation() string {
-	if x != nil {
-		return x.Operation
-	}
-	return ""
-}
-
 var File_forestall_v1_diagnostics_proto protoreflect.FileDescriptor
 
 const file_forestall_v1_diagnostics_proto_rawDesc = "" +
@@ -832,37 +518,10 @@ const file_forestall_v1_diagnostics_proto_rawDesc = "" +
 	"\x06result\x18\x04 \x01(\tR\x06result\x12\x18\n" +
 	"\amessage\x18\x05 \x01(\tR\amessage\x123\n" +
 	"\alatency\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\alatency\x12*\n" +
-	"\x02at\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\x02at\"V\n" +
-	"\x12GetIncidentRequest\x12\x14\n" +
-	"\x05group\x18\x01 \x01(\tR\x05group\x12*\n" +
-	"\x02at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\"\x9b\x01\n" +
-	"\x13GetIncidentResponse\x122\n" +
-	"\bincident\x18\x01 \x01(\v2\x16.forestall.v1.IncidentR\bincident\x124\n" +
-	"\tincidents\x18\x02 \x03(\v2\x16.forestall.v1.IncidentR\tincidents\x12\x1a\n" +
-	"\bmarkdown\x18\x03 \x01(\tR\bmarkdown\"\xed\x02\n" +
-	"\bIncident\x12\x14\n" +
-	"\x05group\x18\x01 \x01(\tR\x05group\x120\n" +
-	"\x05began\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05began\x120\n" +
-	"\x05ended\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x05ended\x12\x14\n" +
-	"\x05cause\x18\x04 \x01(\tR\x05cause\x12\x16\n" +
-	"\x06impact\x18\x05 \x01(\tR\x06impact\x12'\n" +
-	"\x0ffailed_requests\x18\x06 \x01(\x01R\x0efailedRequests\x12\x1b\n" +
-	"\tdata_loss\x18\a \x01(\tR\bdataLoss\x12(\n" +
-	"\x10data_loss_detail\x18\b \x01(\tR\x0edataLossDetail\x125\n" +
-	"\aentries\x18\t \x03(\v2\x1b.forestall.v1.IncidentEntryR\aentries\x12\x12\n" +
-	"\x04gaps\x18\n" +
-	" \x01(\tR\x04gaps\"\xb5\x01\n" +
-	"\rIncidentEntry\x12*\n" +
-	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x12\n" +
-	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x1a\n" +
-	"\bseverity\x18\x03 \x01(\tR\bseverity\x12\x12\n" +
-	"\x04text\x18\x04 \x01(\tR\x04text\x12\x16\n" +
-	"\x06detail\x18\x05 \x01(\tR\x06detail\x12\x1c\n" +
-	"\toperation\x18\x06 \x01(\tR\toperation2\xf6\x02\n" +
+	"\x02at\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\x02at2\xfd\x01\n" +
 	"\vDiagnostics\x12g\n" +
 	"\aGetLogs\x12\x1c.forestall.v1.GetLogsRequest\x1a\x1d.forestall.v1.GetLogsResponse\"\x1f\x82\xd3\xe4\x93\x02\x19\x12\x17/v1/groups/{group}/logs\x12\x84\x01\n" +
-	"\x10ListProbeResults\x12%.forestall.v1.ListProbeResultsRequest\x1a&.forestall.v1.ListProbeResultsResponse\"!\x82\xd3\xe4\x93\x02\x1b\x12\x19/v1/groups/{group}/probes\x12w\n" +
-	"\vGetIncident\x12 .forestall.v1.GetIncidentRequest\x1a!.forestall.v1.GetIncidentResponse\"#\x82\xd3\xe4\x93\x02\x1d\x12\x1b/v1/groups/{group}/incidentB0Z.github.com/forestall/forestall/api/forestallpbb\x06proto3"
+	"\x10ListProbeResults\x12%.forestall.v1.ListProbeResultsRequest\x1a&.forestall.v1.ListProbeResultsResponse\"!\x82\xd3\xe4\x93\x02\x1b\x12\x19/v1/groups/{group}/probesB0Z.github.com/forestall/forestall/api/forestallpbb\x06proto3"
 
 var (
 	file_forestall_v1_diagnostics_proto_rawDescOnce sync.Once
@@ -876,7 +535,7 @@ func file_forestall_v1_diagnostics_proto_rawDescGZIP() []byte {
 	return file_forestall_v1_diagnostics_proto_rawDescData
 }
 
-var file_forestall_v1_diagnostics_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_forestall_v1_diagnostics_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_forestall_v1_diagnostics_proto_goTypes = []any{
 	(*GetLogsRequest)(nil),           // 0: forestall.v1.GetLogsRequest
 	(*GetLogsResponse)(nil),          // 1: forestall.v1.GetLogsResponse
@@ -885,37 +544,24 @@ var file_forestall_v1_diagnostics_proto_goTypes = []any{
 	(*ListProbeResultsRequest)(nil),  // 4: forestall.v1.ListProbeResultsRequest
 	(*ListProbeResultsResponse)(nil), // 5: forestall.v1.ListProbeResultsResponse
 	(*ProbeResult)(nil),              // 6: forestall.v1.ProbeResult
-	(*GetIncidentRequest)(nil),       // 7: forestall.v1.GetIncidentRequest
-	(*GetIncidentResponse)(nil),      // 8: forestall.v1.GetIncidentResponse
-	(*Incident)(nil),                 // 9: forestall.v1.Incident
-	(*IncidentEntry)(nil),            // 10: forestall.v1.IncidentEntry
-	(*durationpb.Duration)(nil),      // 11: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),    // 12: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),      // 7: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),    // 8: google.protobuf.Timestamp
 }
 var file_forestall_v1_diagnostics_proto_depIdxs = []int32{
-	2,  // 0: forestall.v1.GetLogsResponse.logs:type_name -> forestall.v1.ResourceLog
-	3,  // 1: forestall.v1.ResourceLog.lines:type_name -> forestall.v1.LogLine
-	6,  // 2: forestall.v1.ListProbeResultsResponse.results:type_name -> forestall.v1.ProbeResult
-	11, // 3: forestall.v1.ProbeResult.latency:type_name -> google.protobuf.Duration
-	12, // 4: forestall.v1.ProbeResult.at:type_name -> google.protobuf.Timestamp
-	12, // 5: forestall.v1.GetIncidentRequest.at:type_name -> google.protobuf.Timestamp
-	9,  // 6: forestall.v1.GetIncidentResponse.incident:type_name -> forestall.v1.Incident
-	9,  // 7: forestall.v1.GetIncidentResponse.incidents:type_name -> forestall.v1.Incident
-	12, // 8: forestall.v1.Incident.began:type_name -> google.protobuf.Timestamp
-	12, // 9: forestall.v1.Incident.ended:type_name -> google.protobuf.Timestamp
-	10, // 10: forestall.v1.Incident.entries:type_name -> forestall.v1.IncidentEntry
-	12, // 11: forestall.v1.IncidentEntry.at:type_name -> google.protobuf.Timestamp
-	0,  // 12: forestall.v1.Diagnostics.GetLogs:input_type -> forestall.v1.GetLogsRequest
-	4,  // 13: forestall.v1.Diagnostics.ListProbeResults:input_type -> forestall.v1.ListProbeResultsRequest
-	7,  // 14: forestall.v1.Diagnostics.GetIncident:input_type -> forestall.v1.GetIncidentRequest
-	1,  // 15: forestall.v1.Diagnostics.GetLogs:output_type -> forestall.v1.GetLogsResponse
-	5,  // 16: forestall.v1.Diagnostics.ListProbeResults:output_type -> forestall.v1.ListProbeResultsResponse
-	8,  // 17: forestall.v1.Diagnostics.GetIncident:output_type -> forestall.v1.GetIncidentResponse
-	15, // [15:18] is the sub-list for method output_type
-	12, // [12:15] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	2, // 0: forestall.v1.GetLogsResponse.logs:type_name -> forestall.v1.ResourceLog
+	3, // 1: forestall.v1.ResourceLog.lines:type_name -> forestall.v1.LogLine
+	6, // 2: forestall.v1.ListProbeResultsResponse.results:type_name -> forestall.v1.ProbeResult
+	7, // 3: forestall.v1.ProbeResult.latency:type_name -> google.protobuf.Duration
+	8, // 4: forestall.v1.ProbeResult.at:type_name -> google.protobuf.Timestamp
+	0, // 5: forestall.v1.Diagnostics.GetLogs:input_type -> forestall.v1.GetLogsRequest
+	4, // 6: forestall.v1.Diagnostics.ListProbeResults:input_type -> forestall.v1.ListProbeResultsRequest
+	1, // 7: forestall.v1.Diagnostics.GetLogs:output_type -> forestall.v1.GetLogsResponse
+	5, // 8: forestall.v1.Diagnostics.ListProbeResults:output_type -> forestall.v1.ListProbeResultsResponse
+	7, // [7:9] is the sub-list for method output_type
+	5, // [5:7] is the sub-list for method input_type
+	5, // [5:5] is the sub-list for extension type_name
+	5, // [5:5] is the sub-list for extension extendee
+	0, // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_diagnostics_proto_init() }
@@ -930,7 +576,7 @@ func file_forestall_v1_diagnostics_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forestall_v1_diagnostics_proto_rawDesc), len(file_forestall_v1_diagnostics_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   11,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -21,22 +21,19 @@ const _ = grpc.SupportPackageIsVersion9
 const (
 	Diagnostics_GetLogs_FullMethodName          = "/forestall.v1.Diagnostics/GetLogs"
 	Diagnostics_ListProbeResults_FullMethodName = "/forestall.v1.Diagnostics/ListProbeResults"
-	Diagnostics_GetIncident_FullMethodName      = "/forestall.v1.Diagnostics/GetIncident"
 )
 
 // DiagnosticsClient is the client API for Diagnostics service.
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Diagnostics returns the output, the probe results and the incidents of a group.
+// Diagnostics returns the output and the probe results of a group's resources.
 type DiagnosticsClient interface {
 	// GetLogs reads the resources' logs from their nodes. To follow the logs, repeat the call with
 	// the cursor of the last response. Any server accepts the cursor.
 	GetLogs(ctx context.Context, in *GetLogsRequest, opts ...grpc.CallOption) (*GetLogsResponse, error)
 	// ListProbeResults returns the last result of each probe, for each resource and probing node.
 	ListProbeResults(ctx context.Context, in *ListProbeResultsRequest, opts ...grpc.CallOption) (*ListProbeResultsResponse, error)
-	// GetIncident returns the timeline of one of a group's incidents, and lists the others.
-	GetIncident(ctx context.Context, in *GetIncidentRequest, opts ...grpc.CallOption) (*GetIncidentResponse, error)
 }
 
 type diagnosticsClient struct {
@@ -67,29 +64,17 @@ func (c *diagnosticsClient) ListProbeResults(ctx context.Context, in *ListProbeR
 	return out, nil
 }
 
-func (c *diagnosticsClient) GetIncident(ctx context.Context, in *GetIncidentRequest, opts ...grpc.CallOption) (*GetIncidentResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(GetIncidentResponse)
-	err := c.cc.Invoke(ctx, Diagnostics_GetIncident_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
 // DiagnosticsServer is the server API for Diagnostics service.
 // All implementations must embed UnimplementedDiagnosticsServer
 // for forward compatibility.
 //
-// Diagnostics returns the output, the probe results and the incidents of a group.
+// Diagnostics returns the output and the probe results of a group's resources.
 type DiagnosticsServer interface {
 	// GetLogs reads the resources' logs from their nodes. To follow the logs, repeat the call with
 	// the cursor of the last response. Any server accepts the cursor.
 	GetLogs(context.Context, *GetLogsRequest) (*GetLogsResponse, error)
 	// ListProbeResults returns the last result of each probe, for each resource and probing node.
 	ListProbeResults(context.Context, *ListProbeResultsRequest) (*ListProbeResultsResponse, error)
-	// GetIncident returns the timeline of one of a group's incidents, and lists the others.
-	GetIncident(context.Context, *GetIncidentRequest) (*GetIncidentResponse, error)
 	mustEmbedUnimplementedDiagnosticsServer()
 }
 
@@ -105,9 +90,6 @@ func (UnimplementedDiagnosticsServer) GetLogs(context.Context, *GetLogsRequest) 
 }
 func (UnimplementedDiagnosticsServer) ListProbeResults(context.Context, *ListProbeResultsRequest) (*ListProbeResultsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListProbeResults not implemented")
-}
-func (UnimplementedDiagnosticsServer) GetIncident(context.Context, *GetIncidentRequest) (*GetIncidentResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method GetIncident not implemented")
 }
 func (UnimplementedDiagnosticsServer) mustEmbedUnimplementedDiagnosticsServer() {}
 func (UnimplementedDiagnosticsServer) testEmbeddedByValue()                     {}
@@ -166,24 +148,6 @@ func _Diagnostics_ListProbeResults_Handler(srv interface{}, ctx context.Context,
 	return interceptor(ctx, in, info, handler)
 }
 
-func _Diagnostics_GetIncident_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(GetIncidentRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(DiagnosticsServer).GetIncident(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Diagnostics_GetIncident_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(DiagnosticsServer).GetIncident(ctx, req.(*GetIncidentRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
 // Diagnostics_ServiceDesc is the grpc.ServiceDesc for Diagnostics service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -198,10 +162,6 @@ var Diagnostics_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ListProbeResults",
 			Handler:    _Diagnostics_ListProbeResults_Handler,
-		},
-		{
-			MethodName: "GetIncident",
-			Handler:    _Diagnostics_GetIncident_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -145,6 +145,7 @@ func New(cfg Config) (*Handler, error) {
 		forestallpb.RegisterDiscoveryHandler(context.Background(), gateway, conn),
 		forestallpb.RegisterProposalsHandler(context.Background(), gateway, conn),
 		forestallpb.RegisterDiagnosticsHandler(context.Background(), gateway, conn),
+		forestallpb.RegisterIncidentsHandler(context.Background(), gateway, conn),
 		forestallpb.RegisterHostAdmissionHandler(context.Background(), gateway, conn),
 		forestallpb.RegisterFleetHandler(context.Background(), gateway, conn),
 		forestallpb.RegisterForecastsHandler(context.Background(), gateway, conn),

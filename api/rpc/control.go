@@ -105,7 +105,11 @@ func (p *controlPlane) GetStatus(ctx context.Context, r *forestallpb.GetStatusRe
 		return nil, err
 	}
 	out.GroupStates = groupStates(s)
-	p.statusView(s).summarize(out, p.backend)
+	view := p.statusView(s)
+	view.summarize(out, p.backend)
+	for i := 0; view.diagnoser != nil && i < len(l.Alerts); i++ {
+		out.AlertList[i].Current = view.diagnoser.CurrentSummary(l.Alerts[i])
+	}
 	for _, in := range out.GetGroupStates() {
 		out.Groups += in.GetCount()
 	}
@@ -352,9 +356,11 @@ func (p *controlPlane) GetGroup(ctx context.Context, r *forestallpb.GetGroupRequ
 		return nil, unknown("group", r.GetId())
 	}
 	out := &forestallpb.GetGroupResponse{Index: s.Index()}
-	if out.Group, err = p.statusView(s).group(g); err != nil {
+	view := p.statusView(s)
+	if out.Group, err = view.group(g); err != nil {
 		return nil, err
 	}
+	out.Group.Diagnosis, out.Group.Fault = view.diagnoses()(g, out.GetGroup().GetFault())
 	for _, id := range s.Units()[g.Spec.ID] {
 		out.Group.Unit = append(out.Group.Unit, string(id))
 	}

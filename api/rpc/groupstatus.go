@@ -2,7 +2,6 @@ package rpc
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -30,6 +29,17 @@ type StateReporter interface {
 	GroupStates() func(forestall.Group) (protection, config string)
 }
 
+// Diagnoser is an optional part of a Backend. Only a leader's is used.
+type Diagnoser interface {
+	// Diagnoses returns a function that diagnoses groups in the current state. The function is valid for
+	// one request and is not safe for concurrent use.
+	Diagnoses() func(forestall.Group) *forestallpb.Diagnosis
+	// CurrentReason returns the reason of an unhealthy resource of a group, with current values.
+	CurrentReason(forestall.Group, forestall.Resource) string
+	// CurrentSummary returns the summary of a firing alert, with current values.
+	CurrentSummary(forestall.Alert) string
+}
+
 // statusView adds protection, configuration and replication status to the responses of
 // one request. Only the leader has this information; on other servers it adds nothing.
 type statusView struct {
@@ -37,6 +47,7 @@ type statusView struct {
 	live       Live
 	leads      bool
 	protection func(forestall.Group) forestall.Protection
+	diagnoser  Diagnoser // nil unless this server leads
 }
 
 func (p *controlPlane) statusView(s State) statusView {
@@ -45,7 +56,26 @@ func (p *controlPlane) statusView(s State) statusView {
 	if reporter, ok := p.backend.(ProtectionReporter); ok && v.leads {
 		v.protection = reporter.Protection()
 	}
+	if v.leads {
+		v.diagnoser, _ = p.backend.(Diagnoser)
+	}
 	return v
+}
+
+// diagnoses returns a function for the diagnosis of a group and for its fault in one sentence. stored is the fault
+// according to the stored state, which decides whether there is one.
+func (v statusView) diagnoses() func(g forestall.Group, stored string) (_ *forestallpb.Diagnosis, fault string) {
+	if v.diagnoser == nil {
+		return func(_ forestall.Group, stored string) (*forestallpb.Diagnosis, string) { return nil, stored }
+	}
+	diagnose := v.diagnoser.Diagnoses()
+	return func(g forestall.Group, stored string) (*forestallpb.Diagnosis, string) {
+		d := diagnose(g)
+		if all := d.GetProblems(); stored != "" && len(all) > 0 && d.GetSeverity() != "info" {
+			return d, all[0].GetHeadline()
+		}
+		return d, stored
+	}
 }
 
 // resource converts r to its API message, looking up its group in the cluster state.
@@ -59,7 +89,9 @@ func (v statusView) member(g forestall.Group, members []forestall.Resource, r fo
 	if !v.leads {
 		return out
 	}
-	out.Reason = v.currentReason(r)
+	if v.diagnoser != nil && (r.Health == forestall.HealthDegraded || r.Health == forestall.HealthFailed) {
+		out.Reason = v.diagnoser.CurrentReason(g, r)
+	}
 	seen, _ := v.live.Observed(r.ID)
 	status, config := specdiff.StatusIn(g, members, r, seen)
 	out.ConfigStatus, out.Config = string(status), convert.ConfigState(config)
@@ -68,24 +100,6 @@ func (v statusView) member(g forestall.Group, members []forestall.Resource, r fo
 		out.Lagging = out.Lagging || seen.Data.Received.Less(r.Positions.Required)
 	}
 	return out
-}
-
-// currentReason returns the reason of r. The stored one has the values of the moment when r became
-// degraded, so those of a current forecast replace or precede it.
-func (v statusView) currentReason(r forestall.Resource) string {
-	if r.Health != forestall.HealthDegraded || r.Phase != forestall.Steady {
-		return r.Reason
-	}
-	switch score, ok := v.live.Score(r.ID); {
-	case !ok || score.Stale:
-	case r.Code == forestall.ReasonOwnLimit && len(score.Why) == 0:
-		return "score 0; it is healthy again if the score stays low for policy.hold_down"
-	case r.Code == forestall.ReasonOwnLimit:
-		return fmt.Sprintf("approaching a limit, score %.0f: %s", score.Percent, score.Why[0].Reason)
-	case score.ToFailure != nil && len(score.Why) > 0:
-		return fmt.Sprintf("score %.0f: %s (initially: %s)", score.Percent, score.Why[0].Reason, r.Reason)
-	}
-	return r.Reason
 }
 
 func (v statusView) replication(members []forestall.Resource, r forestall.Resource, d *forestall.DataState) *forestallpb.Replication {

@@ -100,6 +100,9 @@ func New(cfg Config) (*grpc.Server, *health.Server) {
 	if b, ok := cfg.Backend.(LogBackend); ok {
 		forestallpb.RegisterDiagnosticsServer(s, diagnostics{plane: plane, backend: b})
 	}
+	if b, ok := cfg.Backend.(IncidentBackend); ok {
+		forestallpb.RegisterIncidentsServer(s, incidents{plane: plane, backend: b})
+	}
 	if b, ok := cfg.Backend.(ScoringBackend); ok {
 		forestallpb.RegisterScoringServer(s, scoring{backend: b})
 	}

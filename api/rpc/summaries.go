@@ -81,14 +81,16 @@ func (c console) ListGroupSummaries(ctx context.Context, r *forestallpb.ListGrou
 	for _, g := range all {
 		g.count(out)
 	}
+	diagnose := view.diagnoses()
 	for _, g := range all[min(offset, len(all)):min(offset+size, len(all))] {
 		spec := g.group.Spec
 		policy := spec.WithDefaults().Policy
 		m := &forestallpb.GroupSummary{
 			Id: string(g.id), Driver: spec.Driver, State: string(g.state), Nodes: g.nodes, Autonomy: string(policy.Autonomy),
 			Preprovision: int32(firstThreshold(spec, policy)), Activate: int32(policy.Activate), Protection: convert.Protection(view.protection(*g.group)),
-			Instances: g.instances, Serving: g.serving, Fault: g.fault,
+			Instances: g.instances, Serving: g.serving,
 		}
+		m.Diagnosis, m.Fault = diagnose(*g.group, g.fault)
 		if g.score.Resource != "" {
 			m.Score = convert.Score(g.score)
 		}

@@ -77,7 +77,7 @@ func rootCommand(env *cli.Env) *cobra.Command {
 	cmd.SetVersionTemplate("{{.Version}}\n")
 	env.AddGlobalFlags(cmd)
 	cli.AddSection(cmd, "Setup", hostsetup.InitCommand(env), hostsetup.JoinCommand(env), leave.Command(env))
-	cli.AddSection(cmd, "Status", cluster.StatusCommand(env), explain.Command(env), cluster.EventsCommand(env), notify.Command(env), group.LogsCommand(env), prediction.ForecastCommand(env), cluster.DoctorCommand(env), security.UICommand(env))
+	cli.AddSection(cmd, "Status", cluster.StatusCommand(env), explain.Command(env), group.IncidentCommand(env), cluster.EventsCommand(env), notify.Command(env), group.LogsCommand(env), prediction.ForecastCommand(env), cluster.DoctorCommand(env), security.UICommand(env))
 	cli.AddSection(cmd, "Workload", create.Command(env), create.ProtectCommand(env), node.DiscoverCommand(env), group.Command(env), group.ResourceCommand(env), operation.Command(env), rollout.Command(env), approval.Command(env))
 	cli.AddSection(cmd, "Automation", automation.Command(env), automation.PauseCommand(env), automation.MaintenanceCommand(env), automation.KillSwitchCommand(env), automation.StormCommand(env))
 	cli.AddSection(cmd, "Infrastructure", environment.Command(env), node.Command(env), node.HostCommand(env), cluster.ServerCommand(env), snapshot.Command(env), federation.Command(env), federation.DatacenterCommand(env))

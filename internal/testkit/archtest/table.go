@@ -35,7 +35,7 @@ const (
 var table = []layer{
 	// The shared types and the pure packages, which import nothing that has side effects.
 	{packages: "api/forestall server/fsm/wire ui", third: protobuf, why: "every user would inherit its dependencies"},
-	{packages: ". routing internal/traffic routing/balance server/lease server/internal/ownership", may: apiTypes, why: "values and pure functions, for agents and servers alike"},
+	{packages: ". routing internal/traffic internal/problem routing/balance server/lease server/internal/ownership", may: apiTypes, why: "values and pure functions, for agents and servers alike"},
 	{packages: "scoring/consolidate", may: apiTypes + "scoring/detect scoring/calibrate scoring/hazard", third: "gonum.org/v1/gonum", why: "combines the detectors and calibration"},
 	{packages: "scoring/outlook/...", may: "scoring/outlook/... internal/series/history", third: "gonum.org/v1/gonum", why: "forecasts from a series' history alone"},
 	{packages: "scoring/*", may: apiTypes + "internal/demand", third: "gonum.org/v1/gonum", why: "one method family per package, so that each can be tested and replaced alone"},
@@ -43,7 +43,7 @@ var table = []layer{
 		packages: "server/fsm", may: apiTypes + "internal/demand server/fsm/wire", third: protobuf + "github.com/hashicorp/go-immutable-radix/v2",
 		why: "the state machine is deterministic, and checks the planner independently",
 	},
-	{packages: "server/internal/facts server/internal/federation/sites", may: apiTypes + "server/fsm internal/disposal", why: "pure functions of the state"},
+	{packages: "server/internal/facts server/internal/federation/sites", may: apiTypes + "server/fsm internal/disposal internal/problem", why: "pure functions of the state"},
 	{packages: planner + "situation", may: planning, why: "the planner's input"},
 	{packages: planner + "health " + planner + "placement " + planner + "fixture", may: situation, why: "independent of guards and rules"},
 	{packages: planner + "guards " + planner + "vm", may: situation + planner + "placement " + planner + "guards", why: "the policy table selects rules and guards, not the reverse"},
@@ -127,6 +127,6 @@ var table = []layer{
 // pure lists the packages whose results must depend only on their arguments. steady lists
 // those that must also not depend on map iteration order.
 const (
-	steady = "server/fsm server/scheduler/... server/internal/facts internal/disposal "
+	steady = "server/fsm server/scheduler/... server/internal/facts internal/disposal internal/problem "
 	pure   = steady + ". api/forestall scoring/... server/fsm/wire server/operation server/reconcile routing internal/traffic internal/demand"
 )

@@ -47,8 +47,8 @@ func (in ruleInput) healthAlerts(g forestall.Group) (out []forestall.Alert) {
 			if in.overdue(g, &seen.Service) {
 				began = seen.Service.Since
 			}
-			if served = served || serves; why != "" {
-				troubles = append(troubles, why)
+			if served = served || serves; why.Kind != "" {
+				troubles = append(troubles, why.WithAdvice(in.now))
 			}
 		}
 	}

@@ -3,10 +3,12 @@
 package alerting
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"net/http"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -64,8 +66,17 @@ type Monitor struct {
 	clear        clearGroups
 	surveyed     surveyResult
 	outages      outages
-	pendingSince map[string]time.Time // since when each alert's condition has held, by key
-	results      chan scanResult      // the latest result that has not been committed
+	pendingSince map[string]time.Time              // since when each alert's condition has held, by key
+	results      chan scanResult                   // the latest result that has not been committed
+	summaries    atomic.Pointer[map[string]string] // of the latest scan, by key
+}
+
+// CurrentSummary returns the summary that a has in the latest scan, or else its own.
+func (m *Monitor) CurrentSummary(a forestall.Alert) string {
+	if all := m.summaries.Load(); all != nil {
+		return cmp.Or((*all)[a.Key()], a.Summary)
+	}
+	return a.Summary
 }
 
 // NewMonitor returns the monitor of a new leadership.
@@ -147,9 +158,12 @@ func (m *Monitor) scan(now time.Time) {
 	settled := time.Since(m.cfg.Since) >= resolveDelay
 	current = append(current, m.surveyed.alerts(s)...)
 	current = append(current, m.cfg.Capacity()...)
+	summaries := make(map[string]string, len(current))
 	for i := range current {
 		current[i].Summary = forestall.HideOutput(current[i].Summary) // viewers and receivers get alerts
+		summaries[current[i].Key()] = current[i].Summary
 	}
+	m.summaries.Store(&summaries)
 	select {
 	case <-m.results: // discard an older result that was not consumed
 	default:

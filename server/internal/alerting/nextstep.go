@@ -7,13 +7,11 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/diagnosis"
 )
 
 // toContinue separates the description of an outage from the operator's next step.
 const toContinue = "; to continue the repair: "
-
-// needOperator lists the guards that would block a plain manual failover too.
-var needOperator = []string{"acknowledged-writes", "lease-proof", "hold"}
 
 // nextStep returns the suffix for the GroupDown of g if its repair waits for an operator, and otherwise "".
 func (in ruleInput) nextStep(g forestall.Group) string {
@@ -27,21 +25,29 @@ func (in ruleInput) nextStep(g forestall.Group) string {
 	default:
 		return fmt.Sprintf("%srun forestall operation describe %s to see why the %s is waiting", toContinue, op.ID, op.Kind)
 	}
-	d, _ := in.state.Decision(g.LastDecision)
 	for _, r := range in.state.ResourcesOf(g.Spec.ID) {
 		due := in.view.Seen[r.ID].Service.DueSince
 		if r.Health == forestall.HealthFailed {
 			due = r.HealthSince
 		}
-		if !r.IsActive() || due.IsZero() || in.now.Sub(due) < repairGrace {
-			continue
+		if r.IsActive() && !due.IsZero() && in.now.Sub(due) >= repairGrace {
+			return in.repair(g)
 		}
-		if veto := d.Vetoed(); veto != nil && d.Source == r.ID && slices.Contains(needOperator, veto.Name) {
-			return toContinue + veto.Lifts
-		}
-		return fmt.Sprintf("%scheck forestall explain %s, then run forestall group failover %[2]s or forestall group restart %[2]s", toContinue, g.Spec.ID)
 	}
 	return ""
+}
+
+// repair returns the first step of the group's diagnosis, as a suffix.
+func (in ruleInput) repair(g forestall.Group) string {
+	d, _ := in.state.Decision(g.LastDecision)
+	switch step := diagnosis.Repair(diagnosis.Input{State: in.state, View: in.view, Now: in.now, Decision: d}, g); {
+	case step == nil:
+		return ""
+	case step.GetCommand() == "":
+		return toContinue + step.GetText()
+	default:
+		return fmt.Sprintf("%s%s (run %s)", toContinue, step.GetText(), step.GetCommand())
+	}
 }
 
 // newSteps returns the commands that update the stored alerts whose next step has changed.
@@ -55,4 +61,20 @@ func newSteps(s fsm.State, kept, current []forestall.Alert) (out []fsm.Command) 
 		}
 	}
 	return out
+}
+
+// faultOf describes the current fault of a resource, or returns "".
+func (in ruleInput) faultOf(id forestall.ResourceID) string {
+	r, _ := in.state.Resource(id)
+	fault, _ := diagnosis.FaultOf(&r, new(in.view.Seen[id]), in.now)
+	return fault.Sentence(in.now)
+}
+
+// explain returns the summary of a recommendation. The planner's reason is kept unless a fault explains it.
+func (in ruleInput) explain(d *forestall.Decision) string {
+	fault := in.faultOf(d.Source)
+	if fault == "" {
+		return d.Reason
+	}
+	return fmt.Sprintf("Forestall recommends %s, because %s", diagnosis.Describe(diagnosis.Planned(d)), fault)
 }

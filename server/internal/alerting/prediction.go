@@ -1,12 +1,13 @@
 package alerting
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/problem"
 	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/scheduler"
 )
@@ -89,11 +90,10 @@ func (in ruleInput) notAverted(d forestall.Decision) string {
 		if !predicted || policy.Prediction == "off" || maintained || !r.IsActive() || r.Health == forestall.HealthFailed {
 			continue
 		}
-		when := "within " + policy.Horizon.Short()
-		if left := time.Duration(s.MedianMS) * time.Millisecond; left > 0 && (left < policy.Horizon.D() || s.LongHorizon > 0) {
-			when = "in about " + left.Round(time.Second).String()
+		risk := problem.Problem{
+			Kind: problem.Forecast, Subject: string(r.ID), Probability: float64(s.Permille) / 1000, Within: cmp.Or(s.LongHorizon, policy.Horizon).D(), Note: problem.Gist(s.Why),
 		}
-		return fmt.Sprintf("%s is predicted to fail %s, and no move can avert it: %.800s", r.ID, when, d.Reason)
+		return fmt.Sprintf("%s; no move can avert that: %.800s", risk.Sentence(in.now), d.Reason)
 	}
 	return ""
 }

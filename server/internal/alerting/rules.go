@@ -1,6 +1,7 @@
 package alerting
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -69,7 +70,7 @@ func (in ruleInput) alerts() []forestall.Alert {
 		about, until := forestall.Alert{Group: op.Group, Subject: string(op.ID)}, operation.StepDeadline(in.state, op)
 		switch {
 		case operation.AwaitsOperator(op, in.now):
-			add("ApprovalWanted", warning, about, "%s of %s is waiting for approval: %s", op.Kind, op.Group, op.Reason)
+			add("ApprovalWanted", warning, about, "%s of %s is waiting for approval: %s", op.Kind, op.Group, cmp.Or(in.faultOf(op.Source), op.Reason))
 		case !until.IsZero() && in.now.Sub(operation.StepStart(op)) > stuckAfter && in.now.After(until):
 			add("OperationStuck", critical, about, "%s has been in step %s since %s; run forestall operation describe %[1]s", op.ID, op.Step, operation.StepStart(op).UTC().Format(time.RFC3339))
 		}
@@ -148,7 +149,7 @@ func (in ruleInput) recommendations() (out []forestall.Alert) {
 	var predictive []forestall.Alert
 	for _, d := range in.decisions {
 		op, ok := strings.CutPrefix(d.Class, "recommend-")
-		switch a := (forestall.Alert{Name: "Recommendation", Severity: "warning", Group: d.Group, Subject: op, Summary: d.Reason}); {
+		switch a := (forestall.Alert{Name: "Recommendation", Severity: "warning", Group: d.Group, Subject: op, Summary: in.explain(&d)}); {
 		case !ok || !needsAttention(forestall.OperationKind(op)):
 		case d.Predictive:
 			predictive = append(predictive, a)

@@ -1,11 +1,10 @@
 package facts
 
 import (
-	"cmp"
-	"fmt"
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/problem"
 )
 
 // Service is what the clients of a resource have lost in the current incident (docs/adr/0329). It is zero
@@ -32,32 +31,22 @@ type Service struct {
 }
 
 // Culprit is the cause of lost service.
-type Culprit string
+type Culprit = problem.Cause
 
-// Values of Culprit. Only the first two call for a repair.
+// Values of Culprit.
 const (
-	ByInstance Culprit = "instance"
-	ByLink     Culprit = "link"
-	ByObserver Culprit = "observer"
-	ByShared   Culprit = "shared"
-	ByLoad     Culprit = "load"
-	ByRequest  Culprit = "request"
-	ByExpiry   Culprit = "expiry"
+	ByInstance = problem.ByInstance
+	ByLink     = problem.ByLink
+	ByObserver = problem.ByObserver
+	ByShared   = problem.ByShared
+	ByLoad     = problem.ByLoad
+	ByRequest  = problem.ByRequest
+	ByExpiry   = problem.ByExpiry
 )
-
-var advice = map[Culprit]string{
-	ByInstance: "check its log and its host",
-	ByLink:     "the network link of its host is unreliable",
-	ByObserver: "only some observers have that loss; check their hosts and network paths",
-	ByShared:   "another member has the same loss; check their dependencies, the release and the clients",
-	ByLoad:     "it still completes work; check its log, its load, its connection limit and its dependencies",
-	ByExpiry:   "a certificate has expired; see forestall forecast",
-	ByRequest:  "one request, commit or lock blocks the others; wait, end it, or add workers to a service",
-}
 
 // Describe returns the loss and its cause, as a phrase that follows the resource's name.
 func (s Service) Describe() string {
-	return fmt.Sprintf("has recently failed %d %% of its requests; %s", s.Lost, advice[s.Cause])
+	return problem.Problem{Kind: problem.LosesWork, Share: float64(s.Lost) / 100, Cause: s.Cause}.Predicate()
 }
 
 // LongestTransfer is how long a response that advances may block all other requests.
@@ -66,41 +55,42 @@ const LongestTransfer = 5 * time.Minute
 // busyFor is how long a long command or request may block a resource before it counts as down.
 const busyFor = 10 * time.Second
 
-// Serves reports whether the active instance r serves its clients, and describes any trouble that it has. An
+// Serves reports whether the active instance r serves its clients, and returns any trouble that it has. An
 // instance without observations serves, because its silence is reported separately (safety rule 7).
-func Serves(r *forestall.Resource, seen *Observation, now time.Time) (serves bool, trouble string) {
-	is := ConditionOf(r, false, seen, now)
+func Serves(r *forestall.Resource, seen *Observation, now time.Time) (serves bool, trouble problem.Problem) {
+	is, as := ConditionOf(r, false, seen, now), func(k problem.Kind) problem.Problem { return faultAs(k, r, seen) }
 	worksLocally := is.Reach == PartlyReachable || seen.Commits && !seen.FailsFrom(r.Node)
-	probe := cmp.Or(seen.FailureWhy, "no response")
 	switch {
 	case is.Impaired && seen.Fault != "":
-		return false, fmt.Sprintf("%s cannot store writes: %s", r.ID, seen.FaultWhy)
+		return false, as(problem.CannotWrite)
 	case seen.Service.MoveHelps:
-		return false, fmt.Sprintf("%s %s", r.ID, seen.Service.Describe())
+		return false, as(problem.LosesWork)
 	case is.Reach == Isolated, seen.Unreachable && worksLocally:
-		return seen.ClientsServed, fmt.Sprintf("%s works on its own host, but is unreachable from other hosts; check the network and firewall of %s", r.ID, r.Node)
+		return seen.ClientsServed, as(problem.Isolated)
 	case r.Health == forestall.HealthFailed:
-		return seen.ClientsServed && !is.Losing && is.Runs() && !is.Down() && !is.Failing(), fmt.Sprintf("%s failed: %s", r.ID, r.Reason)
+		return seen.ClientsServed && !is.Losing && is.Runs() && !is.Down() && !is.Failing(), FailureOf(r, seen, now)
 	case is.Reach == Unresponsive && seen.Busy:
 		clientsWait := seen.BusyFor == 0 || seen.Service.Cause == ByRequest && !seen.Service.GivenUp
 		serves = now.Sub(seen.SilentSince) < busyFor && (!seen.Service.Down || clientsWait && now.Sub(seen.Service.Since) < busyFor)
-		return serves, fmt.Sprintf("%s runs but does not respond; it may be starting, or busy with a slow command or request", r.ID)
+		return serves, as(problem.Busy)
 	case is.Reach == Unresponsive:
-		return false, fmt.Sprintf("all probes of %s fail (%s)", r.ID, probe)
+		return false, FailureOf(r, seen, now)
 	case seen.Failure == forestall.ProbeNoSession && is.Failing():
-		return !seen.Service.Down, fmt.Sprintf("%s accepts no new session (%s)", r.ID, probe)
+		return !seen.Service.Down, as(problem.ProbeFails)
 	case seen.Service.Down, is.Losing, seen.Service.Lost >= noticeable:
-		return !seen.Service.Down, fmt.Sprintf("%s %s", r.ID, seen.Service.Describe())
+		return !seen.Service.Down, as(problem.LosesWork)
 	case is.Impaired:
-		return true, fmt.Sprintf("%s serves its clients, but fails a check (%s)", r.ID, probe)
+		return true, as(problem.ProbeFails)
 	case is.Reach == Overloaded:
-		return true, fmt.Sprintf("%s completes work, but its probes fail (%s); check its load, connection limit and dependencies", r.ID, probe)
+		trouble = as(problem.ProbeFails)
+		trouble.Cause = ByLoad
+		return true, trouble
 	case seen.Unreachable:
-		return seen.ClientsServed, fmt.Sprintf("%s is unreachable from other hosts; check that %s runs, and its network and firewall", r.ID, r.Node)
+		return seen.ClientsServed, as(problem.Unreachable)
 	case seen.Rejecting:
-		return true, fmt.Sprintf("%s fails requests of a kind that it has never served; check its log and those clients", r.ID)
+		return true, as(problem.Rejects)
 	}
-	return true, ""
+	return true, trouble
 }
 
 // noticeable is the Service.Lost from which an instance is in trouble.

@@ -9,6 +9,8 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/net/expiry"
+	"github.com/forestall/forestall/internal/problem"
+	"github.com/forestall/forestall/internal/series/forecastwire"
 	"github.com/forestall/forestall/scoring/outlook"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/scaling"
@@ -145,8 +147,8 @@ func (m *Monitor) conditions(fleet Fleet, all []*forestallpb.SeriesForecast, now
 		if r, ok := s.Resource(forestall.ResourceID(f.GetResource())); ok && (r.Phase == forestall.Quarantine || r.Phase == forestall.Retiring) {
 			continue
 		}
-		summary := fmt.Sprintf("%s of %s will reach its limit around %s: %s. Plan: %.400s",
-			f.GetSeries(), owner, f.GetExpected().AsTime().Format("2006-01-02 15:04 UTC"), f.GetReason(), cmp.Or(f.GetPlan().GetSummary(), "none yet"))
+		limit := problem.Problem{Kind: problem.Limit, Subject: owner, Name: f.GetSeries(), Probability: f.GetConfidence(), When: new(forecastwire.TimeLeft(f, now))}
+		summary := fmt.Sprintf("%s: %s. Plan: %.400s", limit.Sentence(now), f.GetReason(), cmp.Or(f.GetPlan().GetSummary(), "none yet"))
 		warning := about(AlertForecast, "warning", summary)
 		if alerts = append(alerts, warning); isUrgent(f, left) {
 			m.waits[warning.Key()] = urgentAfter

@@ -7,6 +7,8 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/problem"
+	"github.com/forestall/forestall/internal/series/forecastwire"
 	"github.com/forestall/forestall/scoring/outlook"
 	"github.com/forestall/forestall/server/internal/scaling"
 )
@@ -31,7 +33,7 @@ func (m *Monitor) demandAlerts(f *forestallpb.SeriesForecast, now time.Time) []f
 	}
 	left, when := f.GetExpected().AsTime().Sub(now), "is at its capacity"
 	if left > 0 {
-		when = "will be overloaded around " + f.GetExpected().AsTime().Format("2006-01-02 15:04 UTC")
+		when = fmt.Sprintf("is %s likely to be overloaded, %s", problem.Percent(f.GetConfidence()), problem.Date(now, forecastwire.TimeLeft(f, now)))
 	}
 	a := forestall.Alert{
 		Name: AlertForecast, Severity: "warning", Group: forestall.GroupID(f.GetGroup()), Subject: f.GetGroup() + "/" + f.GetSeries(),

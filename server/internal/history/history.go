@@ -238,6 +238,14 @@ func (s *Store) Query(group string, now time.Time, window time.Duration) []Serie
 	return out
 }
 
+// QueryAll returns a group's series at each resolution that window needs, the finest first.
+func (s *Store) QueryAll(group string, now time.Time, window time.Duration) (all [][]Series) {
+	for _, r := range resolutions[:covering(window)+1] {
+		all = append(all, s.Query(group, now, min(window, r.window)))
+	}
+	return all
+}
+
 // Signals of a node.
 const (
 	NodeCPU    = "host.cpu.busy"

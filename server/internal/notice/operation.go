@@ -10,6 +10,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/diagnosis"
 	"github.com/forestall/forestall/server/internal/facts"
 	"github.com/forestall/forestall/server/scheduler"
 )
@@ -81,6 +82,11 @@ func OfOperation(s fsm.State, op forestall.Operation, leaderSince time.Time) Not
 	n := Notice{
 		ID: string(op.ID), At: op.EndedAt, Action: string(op.Kind), Result: string(op.State), Group: op.Group, Operation: op.ID,
 		From: string(cmp.Or(op.SourceNode, e.source.Node)), To: string(cmp.Or(e.destination.Node, op.Node)), Reason: op.Reason, Error: op.Error,
+	}
+	if d, ok := s.Decision(op.Decision); ok {
+		if cause, ok := diagnosis.CauseOf(&d); ok {
+			n.Reason = cause.Sentence(d.At)
+		}
 	}
 	switch {
 	case s.AddsForLoad(op):
@@ -215,6 +221,8 @@ func (e ended) loss() (kind, detail string) {
 		return Unknown, "the primary has not recovered"
 	case !e.NoReturn:
 		return None, "no standby was promoted"
+	case e.Manual != nil && e.Manual.AcceptDataLoss && !e.Final.Known():
+		return Possible, "an operator accepted the loss of the writes that the new primary had not received"
 	case e.abandonedPromotion() && (asynchronous || e.State != forestall.Succeeded):
 		return Possible, "a standby failed during its promotion, and may have acknowledged writes that no other member has"
 	case e.State != forestall.Succeeded:

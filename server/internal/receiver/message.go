@@ -87,6 +87,9 @@ func (m Message) text() (t text) {
 		if n.Operation != "" {
 			add("Details", "forestall operation describe "+string(n.Operation))
 		}
+		if n.Group != "" && n.Severity != notice.Info {
+			add("Timeline", "forestall incident "+string(n.Group))
+		}
 	case a != nil:
 		t = text{kind: "alert", title: a.Name, severity: a.Severity, at: a.Since}
 		if about := cmp.Or(string(a.Group), string(a.Node), a.Subject); about != "" {

@@ -123,6 +123,9 @@ func (rep *Replica) leadOnce(ctx context.Context, term uint64, d Duties, kept *t
 		Capacity: func() []forestall.Alert { return append(rep.Scaling.Alerts(time.Now()), hosts.Alerts()...) },
 		Scanned:  rep.metrics.setGauges, Receivers: d.Receivers, Client: d.Client, Metrics: rep.AlertMetrics, Log: rep.Log,
 	})
+	current := &leadership{passes, alerts}
+	rep.leadership.Store(current)
+	defer rep.leadership.CompareAndSwap(current, nil)
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { hosts.Run(ctx); return nil })
 	g.Go(func() error {

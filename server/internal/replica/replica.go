@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/net/expiry"
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/evidence"
@@ -62,7 +63,9 @@ type Replica struct {
 	// ServerCertificates is set by the leader of a datacenter; see forecasts.Certificates.
 	ServerCertificates atomic.Pointer[[]expiry.Certificate]
 
-	metrics *metrics
+	metrics    *metrics
+	leadership atomic.Pointer[leadership] // nil unless this server leads
+	traffic    atomic.Pointer[map[forestall.GroupID]*forestallpb.ClientTraffic]
 }
 
 // New returns a replica whose log is not open yet.

@@ -20,6 +20,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/cmd/forestall/internal/query"
 	"github.com/forestall/forestall/cmd/forestall/internal/render"
+	"github.com/forestall/forestall/internal/problem"
 )
 
 // StatusCommand returns the "forestall status" command.
@@ -159,10 +160,14 @@ func exposedGroups(ctx context.Context, c *client.Client, r *forestallpb.GetStat
 // alertText returns the summary of an alert. For a recommendation, it adds the command that carries
 // it out.
 func alertText(x *forestallpb.Alert) string {
-	if x.GetName() != "Recommendation" {
-		return x.GetSummary()
+	summary, kind := cmp.Or(x.GetCurrent(), x.GetSummary()), forestall.OperationKind(x.GetSubject())
+	switch {
+	case x.GetName() != "Recommendation", x.GetGroup() == "":
+		return summary
+	case kind == forestall.PreProvision, kind == forestall.Remedy: // these need arguments
+		return summary + "; for the command, run: forestall group describe " + x.GetGroup()
 	}
-	return x.GetSummary() + "; to do this, run: " + render.AdvisedCommand(x.GetSubject(), x.GetGroup(), "")
+	return summary + "; to do this, run: " + problem.StartCommand(kind, forestall.GroupID(x.GetGroup()))
 }
 
 // quorumText describes whether the servers have a quorum, and the consequence if not.

@@ -21,7 +21,7 @@ import (
 func Command(env *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use: "explain GROUP|DECISION", Short: "Explain why Forestall is acting on a group, or why it is not", Example: "  forestall explain shop\n  forestall explain shop --verbose", Args: cobra.ExactArgs(1),
-		Long: "For a group, unhealthy resources and failing probes come first.\nThe next line is the most important fact now: a running operation, what blocks a recovery, or why\nthe group is unprotected. The planner's decision follows, with each guard's value, requirement and remedy.\nThe command also replays the decision from its stored inputs to verify that it is reproducible.\n\n" +
+		Long: "For a group, the most important facts come first: what its clients get and why, a running operation,\nor why the group is unprotected. The planner's decision follows, with each guard's value, requirement and remedy.\nThe command also replays the decision from its stored inputs to verify that it is reproducible.\n\n" +
 			"If the group is healthy and protected and nothing is pending, the details are shown only with --verbose.",
 	}
 	verbose := c.Flags().BoolP("verbose", "v", false, "show the decision, scores and recent operations even if the group needs no attention")
@@ -33,15 +33,14 @@ func Command(env *cli.Env) *cobra.Command {
 			}
 			var current situation
 			if env.Output == "table" && r.GetDecision().GetGroup() == args[0] { // JSON and YAML have these facts in group describe
-				if current, err = readSituation(ctx, env, c, args[0]); err != nil {
+				if current, err = readSituation(ctx, c, args[0]); err != nil {
 					return err
 				}
 			}
 			return env.Show(r, func(w io.Writer) {
-				for _, fault := range current.faults {
-					fmt.Fprintln(w, fault)
-				}
-				if current.plan != nil {
+				if render.Troubled(current.group.GetGroup()) && current.group.GetGroup().GetDiagnosis() != nil {
+					render.Diagnosis(w, current.group.GetGroup(), *verbose)
+				} else if current.plan != nil {
 					fact, remedy := current.headline()
 					fmt.Fprintln(w, fact+format.If(remedy != "", "\nto fix: "+remedy))
 					if !*verbose && !current.needsAttention(r) {

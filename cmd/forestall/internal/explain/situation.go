@@ -10,7 +10,6 @@ import (
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
-	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/cmd/forestall/internal/query"
 	"github.com/forestall/forestall/cmd/forestall/internal/render"
@@ -22,14 +21,12 @@ type situation struct {
 	group   *forestallpb.GetGroupResponse
 	plan    *forestallpb.Decision             // a fresh decision, because the stored one can have outdated values
 	running *forestallpb.GetOperationResponse // nil if the group has no operation
-	faults  []string
 }
 
-func readSituation(ctx context.Context, env *cli.Env, c *client.Client, id string) (s situation, err error) {
+func readSituation(ctx context.Context, c *client.Client, id string) (s situation, err error) {
 	if s.group, err = c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: id}); err != nil {
 		return s, err
 	}
-	s.faults = render.Faults(s.group.GetGroup(), query.ProbeResults(ctx, env, c, id))
 	plan, err := c.Plan(ctx, &forestallpb.PlanRequest{Group: id})
 	if err != nil || len(plan.GetDecisions()) == 0 {
 		return s, err
@@ -51,7 +48,7 @@ func (s situation) needsAttention(r *forestallpb.ExplainResponse) bool {
 		g.GetOperation() == "" && g.GetUnitMove() == nil && g.GetRecovery() == nil && !g.GetDeleting()
 	replayDiffers := stored.GetPlanner() == r.GetPlanner() && !r.GetIdentical()
 	atRisk := slices.ContainsFunc(g.GetResources(), func(m *forestallpb.Resource) bool { return query.AtRisk(m, r.GetScores()) })
-	failing := len(s.faults) > 0 || render.IncompleteInstances(query.Instances(g)) != "" || query.OperationFailedRecently(s.group) || query.RemedyUnconfirmed(g)
+	failing := render.Troubled(g) || render.IncompleteInstances(query.Instances(g)) != "" || query.OperationFailedRecently(s.group) || query.RemedyUnconfirmed(g)
 	return !healthy || !protected || !configured || !idle || replayDiffers || atRisk || failing
 }
 
@@ -66,7 +63,7 @@ func (s situation) headline() (fact, remedy string) {
 		state = id + " has no active instance"
 	}
 	active := g.GetState() == string(forestall.Active)
-	faulty := !active || len(s.faults) > 0 || count != ""
+	faulty := !active || render.Troubled(g) || count != ""
 	exposed := p != nil && p.GetState() != string(forestall.Protected)
 	switch o := running.GetOperation(); {
 	case o.GetState() == string(forestall.AwaitingApproval):

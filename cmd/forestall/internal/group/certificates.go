@@ -9,6 +9,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/query"
+	"github.com/forestall/forestall/cmd/forestall/internal/render"
 	"github.com/forestall/forestall/internal/net/expiry"
 )
 
@@ -30,7 +31,7 @@ func certificatesOf(ctx context.Context, env *cli.Env, c *client.Client, group s
 }
 
 func (d description) drawCertificates(w io.Writer) {
-	if d.certificates == nil {
+	if d.certificates == nil || !d.verbose && render.Troubled(d.group) && d.certificates.GetForecasts()[0].GetPlan() == nil {
 		return
 	}
 	fmt.Fprintln(w, "\ncertificates")

@@ -22,7 +22,7 @@ import (
 
 func describeCommand(env *cli.Env) *cobra.Command {
 	var watch, verbose bool
-	c := &cobra.Command{Use: "describe GROUP", Short: "Show a group's faults, instances, probes, protection and route", Example: "  forestall group describe shop --watch", Args: cobra.ExactArgs(1)}
+	c := &cobra.Command{Use: "describe GROUP", Short: "Show what a group's clients get, why, and what to do; its instances, protection and route", Example: "  forestall group describe shop --watch", Args: cobra.ExactArgs(1)}
 	c.Flags().BoolVarP(&watch, "watch", "w", false, "keep running and refresh on every change")
 	c.Flags().BoolVarP(&verbose, "verbose", "v", false, "also show settings, all scores, the last decision, past operations and watched series")
 	env.AddConsistencyFlag(c)
@@ -40,7 +40,7 @@ func describeCommand(env *cli.Env) *cobra.Command {
 				g := r.GetGroup()
 				description{
 					response: r, group: g, holds: groupHolds(g, holds), watched: watchedSeries(ctx, env, c, g),
-					probes: query.ProbeResults(ctx, env, c, args[0]), history: query.CurrentSeries(ctx, c, args[0]),
+					probes:    query.ProbeResults(ctx, env, c, args[0]),
 					forecasts: query.Forecasts(ctx, env, c, args[0], ""), certificates: certificatesOf(ctx, env, c, args[0]),
 					style: env.Style(), verbose: verbose,
 				}.draw(w)
@@ -58,7 +58,6 @@ type description struct {
 	holds     []*forestallpb.Hold
 	watched   []*forestallpb.WatchedSeries
 	probes    []*forestallpb.ProbeResult
-	history   []*forestallpb.HistorySeries
 	forecasts []*forestallpb.SeriesForecast
 	style     format.Style
 	verbose   bool
@@ -77,7 +76,7 @@ func (d description) draw(w io.Writer) {
 	if d.verbose {
 		render.Resources(w, g.GetResources())
 	} else {
-		render.BriefResources(w, g.GetResources())
+		render.BriefResources(w, g)
 	}
 	render.Replication(w, g.GetResources()...)
 	render.PendingChanges(w, g.GetResources()...)
@@ -96,17 +95,20 @@ func (d description) draw(w io.Writer) {
 	d.drawDecision(w)
 	d.drawOperations(w)
 	render.WatchedSeries(w, slices.DeleteFunc(slices.Clone(d.watched), func(s *forestallpb.WatchedSeries) bool {
-		return !d.verbose && s.GetState() != string(forestall.WatchMissing)
+		return !d.verbose && (s.GetState() != string(forestall.WatchMissing) || render.Troubled(g))
 	}))
 	if !d.verbose {
 		fmt.Fprintf(w, "\nfor details: forestall group describe %s --verbose\n", g.GetSpec().GetId())
+	}
+	if render.Troubled(g) {
+		fmt.Fprintf(w, "for the timeline: forestall incident %s\n", g.GetSpec().GetId())
 	}
 }
 
 func (d description) drawScores(w io.Writer) {
 	g := d.group
 	for _, r := range g.GetResources() {
-		if score := scoreOf(g, r.GetId()); score != nil && (d.verbose || query.AtRisk(r, g.GetScores())) {
+		if score := scoreOf(g, r.GetId()); score != nil && (d.verbose || query.AtRisk(r, g.GetScores()) && !render.Diagnosed(g, r.GetId())) {
 			fmt.Fprintln(w)
 			render.Score(w, score)
 		}
@@ -165,7 +167,10 @@ func (d description) drawDecision(w io.Writer) {
 func (d description) drawOperations(w io.Writer) {
 	all := d.response.GetOperations()
 	failed := ""
-	if d.verbose || d.group.GetState() != string(forestall.Active) || query.OperationFailedRecently(d.response) {
+	diagnosed := slices.ContainsFunc(d.group.GetDiagnosis().GetProblems(), func(p *forestallpb.Problem) bool {
+		return len(all) > 0 && p.GetDetail() != "" && p.GetDetail() == all[0].GetError()
+	})
+	if d.verbose || !diagnosed && (d.group.GetState() != string(forestall.Active) || query.OperationFailedRecently(d.response)) {
 		failed = render.LastError(all)
 	}
 	var rows [][]string

@@ -18,35 +18,34 @@ import (
 	"github.com/forestall/forestall/internal/spec/specdiff"
 )
 
-// drawSummary draws the facts at the top of group describe, starting with the faults.
+// drawSummary draws the diagnosis and the facts at the top of group describe. During an incident, the brief form
+// leaves out what does not help to end it.
 func (d description) drawSummary(w io.Writer) {
-	g := d.group
-	facts := append(d.faultFacts(),
+	g, diagnosis := d.group, d.group.GetDiagnosis()
+	render.Diagnosis(w, g, d.verbose)
+	calm := d.verbose || !render.Troubled(g)
+	facts := []string{
 		"group", g.GetSpec().GetId(), "state", groupState(g), "instances", instanceSummary(g), "image", g.GetSpec().GetProcess().GetImage(),
-		"probes", probeSummary(g, d.probes), "clients", render.ClientTraffic(d.history),
-		"load", g.GetLoad().GetSummary(), "scaling", g.GetLoad().GetScaling())
-	facts = append(facts, d.protectionFacts()...)
+		"probes", probeSummary(g, d.probes), "clients", format.If(diagnosis.GetSeverity() == "" && diagnosis.GetTraffic() != nil, diagnosis.GetClients()),
+		"load", format.If(calm, g.GetLoad().GetSummary()), "scaling", g.GetLoad().GetScaling(), "fault", render.RejectedConfig(g),
+	}
+	if d.verbose || diagnosis.GetSeverity() != "critical" {
+		facts = append(facts, d.protectionFacts()...)
+	}
 	facts = append(facts,
 		"config", cmp.Or(render.UnloadedSpec(g), format.If(d.verbose || g.GetConfigStatus() != string(specdiff.Applied), format.Words(g.GetConfigStatus()))),
 		"moving", format.If(g.GetUnitMove() != nil, "to "+g.GetUnitMove().GetTo()+": "+g.GetUnitMove().GetReason()),
 		"tolerance", format.If(d.verbose || g.GetTiming().GetOutstanding() != nil, tolerance(g)),
-		"commits", syncStatus(g), "unencrypted", strings.Join(g.GetUnencrypted(), "; "),
+		"commits", syncStatus(g), "unencrypted", format.If(calm, strings.Join(g.GetUnencrypted(), "; ")),
 		"deleting", format.If(g.GetDeleting(), "in progress; its resources are being stopped or released"))
-	if d.verbose {
+	switch {
+	case d.verbose:
 		format.Facts(w, append(facts, detailFacts(g)...)...)
-		return
+	case diagnosis.GetSeverity() == "":
+		format.WrappedFacts(w, append(facts, decisionFacts(d.response.GetDecision())...)...)
+	default:
+		format.WrappedFacts(w, facts...)
 	}
-	format.WrappedFacts(w, append(facts, decisionFacts(d.response.GetDecision())...)...)
-}
-
-func (d description) faultFacts() (facts []string) {
-	for _, fault := range render.Faults(d.group, d.probes) {
-		facts = append(facts, "fault", fault)
-	}
-	if faults := d.group.GetRouteFaults(); len(faults) > 0 {
-		facts = append(facts, "fault", "node "+faults[0].GetNode()+" cannot serve the route: "+faults[0].GetError())
-	}
-	return append(facts, "fault", render.RejectedConfig(d.group))
 }
 
 // protectionFacts describes the group's protection. The brief form omits the age of the checks, and

@@ -70,12 +70,13 @@ func markCommand(env *cli.Env) *cobra.Command {
 }
 
 func listCommand(env *cli.Env) *cobra.Command {
-	var watch, running bool
+	var watch, running, drills bool
 	var group string
 	c := &cobra.Command{Use: "list", Short: "List operations, newest first", Example: "  forestall operation list --running --watch"}
 	c.Flags().BoolVarP(&watch, "watch", "w", false, "keep running and refresh on every change")
 	env.AddConsistencyFlag(c)
 	c.Flags().BoolVar(&running, "running", false, "show only unfinished operations")
+	c.Flags().BoolVar(&drills, "drills", false, "also show the drills that passed; -o json always includes them")
 	c.Flags().StringVar(&group, "group", "", "show only this `GROUP`")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		return env.Watch(cmd.Context(), watch, group, func(ctx context.Context, c *client.Client) error {
@@ -89,9 +90,14 @@ func listCommand(env *cli.Env) *cobra.Command {
 			return env.Show(r, func(w io.Writer) {
 				var rows [][]string
 				for _, o := range r.GetOperations() {
-					rows = append(rows, render.OperationRow(o))
+					if drills || o.GetKind() != string(forestall.Drill) || o.GetState() != string(forestall.Succeeded) {
+						rows = append(rows, render.OperationRow(o))
+					}
 				}
 				format.Table(w, render.OperationHeader, rows)
+				if hidden := len(r.GetOperations()) - len(rows); hidden > 0 {
+					fmt.Fprintf(w, "\nnot shown: %s that passed; use --drills\n", format.Count(hidden, "drill"))
+				}
 			})
 		})
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/cmd/forestall/internal/render"
+	"github.com/forestall/forestall/internal/problem"
 )
 
 // Options holds the flags of the commands that start an operation.
@@ -147,7 +148,7 @@ func previewOverrides(ctx context.Context, env *cli.Env, c *client.Client, o Opt
 
 // dryRunCommand returns the command line that repeats the request as a dry run.
 func (o Options) dryRunCommand(r *forestallpb.StartOperationRequest) string {
-	line := render.StartCommand(r.GetKind(), r.GetGroup())
+	line := problem.StartCommand(forestall.OperationKind(r.GetKind()), forestall.GroupID(r.GetGroup()))
 	switch s := r.GetRollout(); {
 	case r.GetTarget() != nil:
 		return "the same command with --dry-run"

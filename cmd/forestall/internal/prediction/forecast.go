@@ -19,6 +19,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/cmd/forestall/internal/metricinput"
 	"github.com/forestall/forestall/internal/analysis/localforecast"
+	"github.com/forestall/forestall/internal/problem"
 	"github.com/forestall/forestall/internal/series/forecastwire"
 	"github.com/forestall/forestall/scoring/outlook"
 )
@@ -190,7 +191,8 @@ func limitText(f *forestallpb.SeriesForecast, now time.Time) string {
 	if f.GetStatus() != outlook.RunningOut {
 		return format.Words(f.GetStatus())
 	}
-	return fmt.Sprintf("%s (%s)", minuteText(f.GetExpected()), timeUntil(cmp.Or(now, f.GetAt().AsTime()), f.GetExpected()))
+	now = cmp.Or(now, f.GetAt().AsTime())
+	return fmt.Sprintf("%s (%s)", problem.Date(now, forecastwire.TimeLeft(f, now)), timeUntil(now, f.GetExpected()))
 }
 
 // risksText returns the probabilities of reaching the limit within each horizon that the history supports.

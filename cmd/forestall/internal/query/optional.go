@@ -5,8 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"google.golang.org/protobuf/types/known/durationpb"
-
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
@@ -28,17 +26,6 @@ func ProbeResults(ctx context.Context, env *cli.Env, c *client.Client, group str
 		return nil
 	}
 	return r.GetResults()
-}
-
-// CurrentSeries returns the last ten seconds of a group's history, or nil if it is unavailable.
-func CurrentSeries(ctx context.Context, c *client.Client, group string) []*forestallpb.HistorySeries {
-	ctx, cancel := context.WithTimeout(ctx, OptionalTimeout)
-	defer cancel()
-	r, err := c.Console.GetHistory(ctx, &forestallpb.GetHistoryRequest{Group: group, Window: durationpb.New(10 * time.Second)})
-	if err != nil {
-		return nil
-	}
-	return r.GetSeries()
 }
 
 // Forecasts returns the most urgent forecasts, or nil if they are unavailable. group and node select

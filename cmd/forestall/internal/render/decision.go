@@ -5,31 +5,21 @@ package render
 import (
 	"fmt"
 	"io"
-	"strings"
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/cmd/forestall/internal/query"
+	"github.com/forestall/forestall/internal/problem"
 )
 
 // RecommendedCommand returns the command that carries out d, or "" if d is not a recommendation.
 func RecommendedCommand(d *forestallpb.Decision) string {
-	op, ok := strings.CutPrefix(d.GetClass(), "recommend-")
-	arguments := ""
-	switch forestall.OperationKind(op) {
-	case forestall.Deprovision:
-		arguments = d.GetDestination()
-	case forestall.Remedy:
-		arguments = "--signal " + d.GetSignal() + " --from " + d.GetSource()
-		if d.GetSource() == "" {
-			arguments = "--signal " + d.GetSignal() + " --node " + d.GetNode()
-		}
-	case forestall.PreProvision:
-		arguments = "--environment " + d.GetEnvironment()
-	}
-	return format.If(ok, AdvisedCommand(op, d.GetGroup(), arguments))
+	return problem.RecommendedCommand(&forestall.Decision{
+		Class: d.GetClass(), Group: forestall.GroupID(d.GetGroup()), Source: forestall.ResourceID(d.GetSource()), Destination: forestall.ResourceID(d.GetDestination()),
+		Environment: forestall.EnvironmentID(d.GetEnvironment()), Node: forestall.NodeID(d.GetNode()), Signal: d.GetSignal(),
+	})
 }
 
 // action describes the operation that a decision chose.
@@ -91,27 +81,5 @@ func Decision(w io.Writer, style format.Style, d *forestallpb.Decision) {
 	format.Table(w, "", rows)
 }
 
-// AdvisedCommand returns the command that starts a recommended operation. Adding or removing a
-// standby requires arguments; without them, it refers to explain.
-func AdvisedCommand(kind, group, arguments string) string {
-	if kind == string(forestall.Rollout) { // only the rollout of a changed spec is ever recommended
-		kind = string(forestall.Restart)
-	}
-	if arguments == "" && (kind == string(forestall.Deprovision) || kind == string(forestall.PreProvision)) {
-		return "forestall explain " + group + " (it shows the command)"
-	}
-	return strings.TrimSpace(StartCommand(kind, group) + " " + arguments)
-}
-
 // StandbyKinds maps the subcommands of group standby to the kinds of operation that they start.
 var StandbyKinds = map[string]string{"add": "pre-provision", "remove": "deprovision"}
-
-// StartCommand returns the command that starts an operation of the given kind manually.
-func StartCommand(kind, group string) string {
-	for verb, k := range StandbyKinds {
-		if k == kind {
-			kind = "standby " + verb
-		}
-	}
-	return "forestall group " + kind + " " + group
-}

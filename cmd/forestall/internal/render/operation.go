@@ -15,7 +15,11 @@ const OperationHeader = "OPERATION KIND GROUP SOURCE DESTINATION STATE STEP AGE 
 
 // OperationRow returns the cells of o in a list of operations.
 func OperationRow(o *forestallpb.Operation) []string {
-	return []string{o.GetId(), o.GetKind(), o.GetGroup(), o.GetSource(), o.GetDestination() + format.If(o.GetSourceNode() != "", "node "+o.GetNode()), o.GetState(), o.GetStep(), format.Age(o.GetCreatedAt()), o.GetRequestedBy()}
+	kind := o.GetKind()
+	if kind == string(forestall.PreProvision) && o.GetSource() == "" { // nothing is copied or replaced
+		kind = "start"
+	}
+	return []string{o.GetId(), kind, o.GetGroup(), o.GetSource(), o.GetDestination() + format.If(o.GetSourceNode() != "", "node "+o.GetNode()), o.GetState(), o.GetStep(), format.Age(o.GetCreatedAt()), o.GetRequestedBy()}
 }
 
 // Operation draws an operation and its steps.

@@ -32,8 +32,10 @@ func Resources(w io.Writer, all []*forestallpb.Resource) {
 	format.Table(w, header, rows)
 }
 
-// BriefResources draws a narrow table of resources. It gives a reason only for those that need attention.
-func BriefResources(w io.Writer, all []*forestallpb.Resource) {
+// BriefResources draws a narrow table of resources. It gives a reason only for those that need attention,
+// and that the diagnosis does not describe.
+func BriefResources(w io.Writer, g *forestallpb.Group) {
+	all := g.GetResources()
 	hasReleases := slices.ContainsFunc(all, func(r *forestallpb.Resource) bool { return r.GetArtifact() != "" })
 	hasReasons := false
 	var rows [][]string
@@ -42,7 +44,7 @@ func BriefResources(w io.Writer, all []*forestallpb.Resource) {
 		if hasReleases {
 			row = append(row, shortRelease(r.GetArtifact()))
 		}
-		note := notableReason(r)
+		note := format.If(!Diagnosed(g, r.GetId()), notableReason(r))
 		hasReasons = hasReasons || note != ""
 		rows = append(rows, append(row, cmp.Or(note, " ")))
 	}

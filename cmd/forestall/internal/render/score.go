@@ -6,9 +6,11 @@ import (
 	"strings"
 	"time"
 
+	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
+	"github.com/forestall/forestall/internal/problem"
 )
 
 // Score shows a score as the sum of its contributions.
@@ -28,9 +30,9 @@ func Score(w io.Writer, s *forestallpb.FailureScore) {
 	}
 	format.Table(w, "", rows)
 	if f := s.GetToFailure(); f != nil && f.GetUpper().AsDuration() == 0 {
-		fmt.Fprintln(w, "  failure expected now: a limit has been reached")
+		fmt.Fprintln(w, "  a limit has been reached")
 	} else if f != nil {
-		fmt.Fprintf(w, "  failure expected in about %s (%s to %s)\n", format.ProtoDuration(f.GetMedian()), format.ProtoDuration(f.GetLower()), format.ProtoDuration(f.GetUpper()))
+		fmt.Fprintf(w, "  if it fails, then probably %s\n", problem.In(*convert.FromForecast(f)))
 	}
 	if x := s.GetShadow(); x != nil {
 		result, role := "has no score yet", "shadow model"

@@ -125,16 +125,16 @@ func statusCommand(env *cli.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return env.Show(r, func(w io.Writer) { drawRollout(w, r, g.GetGroup(), query.CurrentSeries(ctx, c, args[0])) })
+			return env.Show(r, func(w io.Writer) { drawRollout(w, r, g.GetGroup()) })
 		})
 	}
 	return c
 }
 
-func drawRollout(w io.Writer, r *forestallpb.GetOperationResponse, g *forestallpb.Group, history []*forestallpb.HistorySeries) {
+func drawRollout(w io.Writer, r *forestallpb.GetOperationResponse, g *forestallpb.Group) {
 	o := r.GetOperation()
 	format.Facts(w, "release", o.GetRollout().GetArtifact(), "steps", strings.Trim(fmt.Sprint(o.GetRollout().GetSteps()), "[]")+" %", "baseline", baselineStatus(o, g),
-		"clients", render.ClientTraffic(history))
+		"clients", g.GetDiagnosis().GetClients(), "rollout", g.GetDiagnosis().GetRollout())
 	render.Operation(w, o)
 	if r.GetWaiting() != "" {
 		fmt.Fprintf(w, "waiting: %s\n", r.GetWaiting())

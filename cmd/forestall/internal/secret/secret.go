@@ -147,12 +147,8 @@ Open connections stay open. New ones need the new password, which forestall secr
 	return cmd
 }
 
-// Await waits until every server of a group accepts all of its generated passwords. limit is as for
-// cli.Env.Poll.
-func Await(ctx context.Context, env *cli.Env, limit time.Duration, group string) error {
-	return await(ctx, env, limit, group, "")
-}
-
+// await waits until every server of a group accepts one of its generated passwords, or all if name is empty.
+// limit is as for cli.Env.Poll.
 func await(ctx context.Context, env *cli.Env, limit time.Duration, group, name string) error {
 	return env.Poll(ctx, limit, 3*time.Second, "the password is not in effect on every server", func(ctx context.Context) (cli.Progress, error) {
 		r, err := list(ctx, env, group)

@@ -45,7 +45,7 @@ func (p *assessment) failure() (t fsm.Transition) {
 		t.Hard, t.Observers = true, []forestall.NodeID{p.Node}
 	case p.Health != forestall.Healthy && p.failureConfirmed():
 		observers := append(slices.Compact(slices.Sorted(slices.Values(p.seen.FailingFrom))), p.seen.Confirmed...)
-		t = p.to(fsm.TriggerFail, forestall.HealthFailed, "failing for %s, observed by %s%s", p.now.Sub(p.seen.FailingSince).Round(100*time.Millisecond), facts.Names(observers), situation.Because(p.seen.FailureWhy))
+		t = p.to(fsm.TriggerFail, forestall.HealthFailed, "its probes fail, as observed by %s%s", facts.Names(observers), situation.Because(p.seen.FailureWhy))
 		t.Observers = observers
 	case p.Health != forestall.Healthy && p.escalation() != "":
 		t = p.escalate(p.escalation())

@@ -1,0 +1,40 @@
+package rpc
+
+import (
+	"context"
+	"time"
+
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
+)
+
+// IncidentBackend is an optional part of a Backend. If it is implemented, the server also offers the Incidents service.
+type IncidentBackend interface {
+	// Incident returns the last incident of a group that began by the time at, and lists the others.
+	Incident(g forestall.Group, at time.Time) *forestallpb.GetIncidentResponse
+}
+
+type incidents struct {
+	forestallpb.UnimplementedIncidentsServer
+	plane   *controlPlane
+	backend IncidentBackend
+}
+
+func (d incidents) GetIncident(ctx context.Context, r *forestallpb.GetIncidentRequest) (*forestallpb.GetIncidentResponse, error) {
+	at := time.Now()
+	if r.GetAt() != nil {
+		if r.GetAt().CheckValid() != nil {
+			return nil, &forestall.FieldError{Field: "at", Value: r.GetAt().String(), Remedy: "use a time such as 2027-01-04T16:00:00Z"}
+		}
+		at = r.GetAt().AsTime()
+	}
+	s, err := d.plane.read(ctx, "")
+	if err != nil {
+		return nil, err
+	}
+	g, ok := s.Group(forestall.GroupID(r.GetGroup()))
+	if !ok {
+		return nil, unknown("group", r.GetGroup())
+	}
+	return d.backend.Incident(g, at), nil
+}

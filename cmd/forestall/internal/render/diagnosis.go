@@ -1,0 +1,64 @@
+package render
+
+import (
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/format"
+)
+
+// shownProblems is how many problems the brief form lists.
+const shownProblems = 4
+
+// Troubled reports whether the diagnosis of g shows a fault or a risk. Without one, as from an earlier server or a
+// follower, the stored fault decides.
+func Troubled(g *forestallpb.Group) bool {
+	severity := g.GetDiagnosis().GetSeverity()
+	return severity == "critical" || severity == "warning" || g.GetDiagnosis() == nil && g.GetFault() != ""
+}
+
+// Diagnosis draws what the clients of g get, why, what Forestall does and what an operator can do, followed by an empty
+// line. It draws nothing if all is well. verbose adds the full message behind each problem.
+func Diagnosis(w io.Writer, g *forestallpb.Group, verbose bool) {
+	d := g.GetDiagnosis()
+	if d.GetSeverity() == "" && !Troubled(g) {
+		return
+	}
+	facts := []string{"clients", d.GetClients(), "cause", format.If(d == nil, g.GetFault())}
+	label, outputs := "cause", map[string]bool{}
+	for i, p := range d.GetProblems() {
+		if i == shownProblems && !verbose {
+			facts = append(facts, "", fmt.Sprintf("and %d more; see --verbose", len(d.GetProblems())-i))
+			break
+		}
+		if facts, label = append(facts, label, p.GetHeadline()), "also"; verbose {
+			facts = append(facts, "  detail", p.GetDetail())
+		} else if !outputs[p.GetOutput()] {
+			facts, outputs[p.GetOutput()] = append(facts, "  output", p.GetOutput()), true
+		}
+	}
+	facts, label = append(facts, "forestall", d.GetResponse()), "next step"
+	for _, s := range d.GetNextSteps() {
+		facts, label = append(facts, label, s.GetText(), "  run", s.GetCommand()), "or"
+	}
+	format.WrappedFacts(w, facts...)
+	fmt.Fprintln(w)
+}
+
+// Diagnosed reports whether the diagnosis of g describes a resource.
+func Diagnosed(g *forestallpb.Group, resource string) bool {
+	for _, p := range g.GetDiagnosis().GetProblems() {
+		if strings.TrimPrefix(p.GetSubject(), "standby ") == resource {
+			return true
+		}
+	}
+	return false
+}
+
+// IncompleteInstances returns a count such as "1 of 3 instances" if some are missing, and otherwise "".
+// The state of a group with one instance already shows that.
+func IncompleteInstances(running, declared int) string {
+	return format.If(running < declared && declared > 1, fmt.Sprintf("%d of %d instances", running, declared))
+}

@@ -1,0 +1,107 @@
+// Package problem holds faults, forecasts and verdicts as data, and is the only place that turns them into
+// sentences. The API, and with it the CLI and the UI, alerts, notices and incident timelines all use it.
+// It has no clock and does no I/O.
+package problem
+
+import (
+	"time"
+
+	"github.com/forestall/forestall/api/forestall"
+)
+
+// Kind classifies a problem. The values are part of the API.
+type Kind string
+
+// Faults of a resource.
+const (
+	Exited       Kind = "exited"
+	HostLost     Kind = "host-lost"
+	HostOff      Kind = "host-off"
+	NotReporting Kind = "not-reporting"
+	Isolated     Kind = "isolated"    // it works on its own host only
+	Unreachable  Kind = "unreachable" // clients cannot connect
+	ReadOnly     Kind = "read-only"
+	Paused       Kind = "paused"
+	CannotWrite  Kind = "cannot-write"
+	Busy         Kind = "busy"
+	ProbeFails   Kind = "probe-fails"
+	LosesWork    Kind = "loses-requests"
+	Rejects      Kind = "rejects-requests" // of a kind that it has never served
+	NotReady     Kind = "not-ready"
+	Failed       Kind = "failed" // there is no current evidence of how
+	Recovering   Kind = "recovering"
+)
+
+// Faults of a group.
+const (
+	NoInstance      Kind = "no-instance"
+	SameFault       Kind = "same-fault" // Value instances have it
+	DependencyDown  Kind = "dependency-down"
+	OperationFailed Kind = "operation-failed"
+	Alert           Kind = "alert"
+)
+
+// Forecasts and verdicts.
+const (
+	Forecast   Kind = "forecast" // of the failure of a resource; its probability is the Failure Score
+	Limit      Kind = "limit"    // a series will reach its limit at a date
+	RolledBack Kind = "rolled-back"
+)
+
+// Problem is one fault, forecast or verdict. Only the fields that apply to its kind are set.
+type Problem struct {
+	Kind    Kind
+	Subject string // a resource, unless the kind is about a group, a node or a release
+	Node    string
+	Name    string // of the probe, series, check, alert or kind of operation
+	Since   time.Time
+
+	Failure forestall.ProbeFailure
+	Status  int     // HTTP status
+	Share   float64 // of the requests that fail, or that a release had reached
+	Cause   Cause
+
+	Value, Limit float64
+	Unit         string
+	// Probability is that of the event within the time Within. When is the time until the event, if it happens.
+	Probability float64
+	Within      time.Duration
+	When        *forestall.Forecast
+
+	// Note is a short phrase that completes the sentence. Detail is the full message of its source.
+	Note, Detail string
+}
+
+// Cause is what lost requests are attributed to (docs/adr/0329).
+type Cause string
+
+// Values of Cause. Only the first two call for a repair.
+const (
+	ByInstance Cause = "instance"
+	ByLink     Cause = "link"
+	ByObserver Cause = "observer"
+	ByShared   Cause = "shared"
+	ByLoad     Cause = "load"
+	ByRequest  Cause = "request"
+	ByExpiry   Cause = "expiry"
+)
+
+// Values returns the measurements of p, by their names in the API.
+func (p Problem) Values() map[string]float64 {
+	all := map[string]float64{}
+	add := func(name string, value float64) {
+		if value != 0 {
+			all[name] = value
+		}
+	}
+	add("status", float64(p.Status))
+	add("share", p.Share)
+	add("value", p.Value)
+	add("limit", p.Limit)
+	add("probability", p.Probability)
+	add("within", p.Within.Seconds())
+	if w := p.When; w != nil {
+		all["earliest"], all["expected"], all["latest"] = w.Lower.D().Seconds(), w.Median.D().Seconds(), w.Upper.D().Seconds()
+	}
+	return all
+}

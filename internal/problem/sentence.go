@@ -1,0 +1,218 @@
+package problem
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/forestall/forestall/api/forestall"
+)
+
+// Headline is Sentence with the age of the problem.
+func (p Problem) Headline(now time.Time) string {
+	age := now.Sub(p.Since)
+	switch {
+	case p.Since.IsZero(), age < time.Second, p.Kind == Forecast, p.Kind == Alert:
+		return p.Sentence(now)
+	case p.Kind == Exited, p.Kind == OperationFailed, p.Kind == RolledBack:
+		return p.Sentence(now) + ", " + Span(age) + " ago"
+	}
+	return p.Sentence(now) + ", for " + Span(age)
+}
+
+// Sentence describes p, without a final period. Unless p is a Forecast, it does not change with time, so it can
+// be stored. It never quotes a workload's output.
+func (p Problem) Sentence(now time.Time) string {
+	switch p.Kind {
+	case "":
+		return ""
+	case Alert:
+		return p.Note
+	case HostLost:
+		return fmt.Sprintf("host %s seems to be down: neither its agent nor %s responds", p.Node, p.Subject)
+	case HostOff:
+		return fmt.Sprintf("host %s, which runs %s, is powered off", p.Node, p.Subject)
+	case NotReporting:
+		return fmt.Sprintf("the agent on %s does not report the state of %s", p.Node, p.Subject)
+	case SameFault:
+		return fmt.Sprintf("all %.0f instances fail in the same way, which points to a dependency or the release", p.Value)
+	case DependencyDown:
+		return fmt.Sprintf("%s, on which it depends, is down", p.Subject)
+	case OperationFailed:
+		return fmt.Sprintf("the %s of %s failed%s", Noun(forestall.OperationKind(p.Name)), p.Subject, inParentheses(p.Note))
+	case RolledBack:
+		return p.verdict()
+	case Forecast:
+		return p.forecast()
+	case Limit:
+		return fmt.Sprintf("%s of %s is %s likely to reach its limit, %s", SeriesName(p.Name), p.Subject, Percent(p.Probability), Date(now, *p.When))
+	}
+	return p.Subject + " " + p.Predicate()
+}
+
+// Predicate describes a fault as the words that follow its subject.
+func (p Problem) Predicate() string {
+	note := inParentheses(p.Note)
+	switch p.Kind {
+	case Exited:
+		return cmp.Or(p.Note, "exited")
+	case Isolated:
+		return "works on its own host, but is unreachable from other hosts"
+	case Unreachable:
+		return "is unreachable from other hosts"
+	case ReadOnly:
+		return "was started outside Forestall, and is read-only"
+	case Paused:
+		return "is paused" + note
+	case CannotWrite:
+		return "cannot store writes" + note
+	case Busy:
+		return "runs but does not respond"
+	case ProbeFails:
+		return p.probeFailure()
+	case LosesWork:
+		return "fails " + Percent(p.Share) + " of its requests" + causes[p.Cause]
+	case Rejects:
+		return "fails requests of a kind that it has never served"
+	case NotReady:
+		return "is not ready" + note
+	case Recovering:
+		return "responds again after a failure"
+	case NoInstance:
+		return cmp.Or(p.Note, "has no active instance")
+	}
+	return "has failed" + note
+}
+
+func (p Problem) probeFailure() string {
+	if p.Status != 0 {
+		return fmt.Sprintf("returns HTTP %d to its health check", p.Status)
+	}
+	switch p.Failure {
+	case forestall.ProbeNoConnection:
+		return "cannot be reached"
+	case forestall.ProbeRefused:
+		return "refuses connections"
+	case forestall.ProbeNoResponse, "":
+		return "hangs: it accepts connections, but does not respond"
+	case forestall.ProbeNoSession:
+		return "accepts no new session" + inParentheses(p.Note)
+	case forestall.ProbeBusy:
+		return "is overloaded" + inParentheses(p.Note)
+	}
+	return "fails its health check" + inParentheses(p.Note)
+}
+
+var causes = map[Cause]string{
+	ByLink:     ", because the network link of its host is unreliable",
+	ByObserver: ", but only those of some routers",
+	ByShared:   ", as another instance does",
+	ByLoad:     ", while it still completes other work",
+	ByExpiry:   ", because a certificate has expired",
+	ByRequest:  ", because one request, commit or lock blocks the others",
+}
+
+// forecast gives one probability, the Failure Score. The date only extends the trend, so it is stated as a condition.
+func (p Problem) forecast() string {
+	risk := fmt.Sprintf("%s is %s likely to fail within %s", p.Subject, Percent(p.Probability), Span(p.Within))
+	if p.When == nil || p.Limit <= 0 {
+		return risk + prefixed(": ", p.Note)
+	}
+	used := fmt.Sprintf("%s: %s is at %s of %s", risk, SeriesName(p.Name), Quantity(p.Value, p.Unit), Quantity(p.Limit, p.Unit))
+	if p.When.Upper <= 0 {
+		return used
+	}
+	return used + ", and at this rate reaches that limit " + In(*p.When)
+}
+
+func (p Problem) verdict() string {
+	text := "the rollout" + prefixed(" of ", p.Subject) + " was rolled back"
+	if p.Share > 0 {
+		text += " at " + Percent(p.Share) + " of the traffic"
+	}
+	return text + prefixed(": ", p.Note)
+}
+
+// Advice returns what an operator should check if no operation ends the fault, or "".
+func (p Problem) Advice() string {
+	switch p.Kind {
+	case HostLost, HostOff:
+		return "bring " + p.Node + " back"
+	case NotReporting:
+		return "check the agent on " + p.Node
+	case Isolated:
+		return "check the network and firewall of " + p.Node
+	case Unreachable:
+		return "check that " + p.Node + " runs, and its network and firewall"
+	case CannotWrite:
+		return "free or repair the storage of " + p.Subject + " on " + p.Node
+	case Busy:
+		return "check whether it is starting, or busy with a slow command or request"
+	case Rejects:
+		return "check its log and those clients"
+	case SameFault:
+		return "check the services that it depends on, and its last release; a restart or a move is unlikely to help"
+	case LosesWork:
+		return advice[p.Cause]
+	case ProbeFails:
+		if p.Failure == forestall.ProbeBusy || p.Cause == ByLoad {
+			return advice[ByLoad]
+		}
+	}
+	return ""
+}
+
+var advice = map[Cause]string{
+	ByInstance: "check its log and its host",
+	ByLink:     "check the network of its host",
+	ByObserver: "check the hosts and network paths of those routers",
+	ByShared:   "check their dependencies, the release and the clients",
+	ByLoad:     "check its log, its load, its connection limit and its dependencies",
+	ByExpiry:   "renew the certificate; forestall forecast names it",
+	ByRequest:  "wait for that request, end it, or add workers to a service",
+}
+
+// WithAdvice is Sentence followed by Advice.
+func (p Problem) WithAdvice(now time.Time) string {
+	return p.Sentence(now) + prefixed("; ", p.Advice())
+}
+
+// Noun names a kind of operation for use after an article.
+func Noun(kind forestall.OperationKind) string {
+	switch kind {
+	case forestall.PreProvision:
+		return "start"
+	case forestall.Deprovision:
+		return "removal"
+	case forestall.Migrate:
+		return "migration"
+	case forestall.Remedy:
+		return "remedy command"
+	case forestall.RollingRestart:
+		return "rolling restart"
+	}
+	return string(kind)
+}
+
+func inParentheses(text string) string {
+	if text == "" {
+		return ""
+	}
+	return " (" + text + ")"
+}
+
+func prefixed(prefix, text string) string {
+	if text == "" {
+		return ""
+	}
+	return prefix + text
+}
+
+// Capitalize starts a sentence with a capital letter. Do not use it for one that starts with a name.
+func Capitalize(text string) string {
+	if text == "" {
+		return ""
+	}
+	return strings.ToUpper(text[:1]) + text[1:]
+}

@@ -1,0 +1,55 @@
+package backend
+
+import (
+	"math"
+	"time"
+
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/api/rpc"
+	"github.com/forestall/forestall/server/internal/diagnosis"
+	"github.com/forestall/forestall/server/internal/incident"
+)
+
+var (
+	_ rpc.Diagnoser       = (*Backend)(nil)
+	_ rpc.IncidentBackend = (*Backend)(nil)
+)
+
+// Diagnoses implements rpc.Diagnoser.
+func (b *Backend) Diagnoses() func(forestall.Group) *forestallpb.Diagnosis {
+	s, now := b.raft.State(), time.Now().UTC()
+	view := b.evidence.ViewGroups(nil, now)
+	view.Nodes = b.evidence.ViewNodes(now)
+	alerts := map[forestall.GroupID][]forestall.Alert{}
+	for _, a := range b.replica.FiringAlerts() {
+		a.Summary = b.CurrentSummary(a)
+		alerts[a.Group] = append(alerts[a.Group], a)
+	}
+	return func(g forestall.Group) *forestallpb.Diagnosis {
+		id := g.Spec.ID
+		b.evidence.Extend(view, s.UnitOf(id), now)
+		in := diagnosis.Input{State: s, View: view, Evidence: b.evidence, Now: now, Alerts: alerts[id], Traffic: b.replica.Traffic(id)}
+		in.Decision, _ = b.replica.Decision(id)
+		return diagnosis.Of(in, g)
+	}
+}
+
+// CurrentReason implements rpc.Diagnoser.
+func (b *Backend) CurrentReason(g forestall.Group, r forestall.Resource) string {
+	now := time.Now().UTC()
+	seen := b.evidence.ViewGroups([]forestall.GroupID{r.Group}, now).Seen[r.ID]
+	return diagnosis.Reason(b.evidence, &r, &seen, g.Spec.WithDefaults().Policy, now)
+}
+
+// CurrentSummary implements rpc.Diagnoser.
+func (b *Backend) CurrentSummary(a forestall.Alert) string { return b.replica.CurrentSummary(a) }
+
+// Incident implements rpc.IncidentBackend.
+func (b *Backend) Incident(g forestall.Group, at time.Time) *forestallpb.GetIncidentResponse {
+	now := time.Now().UTC()
+	in := incident.Input{State: b.raft.State(), Group: g, Now: now, LeaderSince: b.evidence.ViewGroups(nil, now).Since}
+	in.Events, _ = b.replica.Events.List(0, "", "", math.MaxInt)
+	in.History = b.replica.History.QueryAll(string(g.Spec.ID), now, now.Sub(g.CreatedAt))
+	return incident.Find(in, at)
+}

@@ -1,0 +1,34 @@
+package diagnosis
+
+import (
+	"cmp"
+	"encoding/json"
+
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/problem"
+	"github.com/forestall/forestall/server/scheduler"
+)
+
+// CauseOf returns the fault or the forecast to which a stored decision responded, as the planner saw it then.
+// ok is false if there was none.
+func CauseOf(d *forestall.Decision) (cause problem.Problem, ok bool) {
+	var then scheduler.Snapshot
+	if json.Unmarshal(d.Snapshot, &then) != nil { // unlike DecodeSnapshot, this accepts other planner versions
+		return cause, false
+	}
+	for _, m := range then.Members {
+		if m.ID != d.Source || m.Seen == nil {
+			continue
+		}
+		if fault, ok := FaultOf(&m.Resource, m.Seen, d.At); ok {
+			return fault, true
+		}
+		if s := m.Score; s != nil && d.Predictive && d.ForGroup == "" && m.Health == forestall.HealthDegraded {
+			return problem.Problem{
+				Kind: problem.Forecast, Subject: string(m.ID), Node: string(m.Node), Since: m.HealthSince, Note: problem.Gist(s.Why), Detail: s.Why,
+				Probability: float64(s.Permille) / 1000, Within: cmp.Or(s.LongHorizon, then.Spec.WithDefaults().Policy.Horizon).D(),
+			}, true
+		}
+	}
+	return cause, false
+}

@@ -1,0 +1,177 @@
+// Package diagnosis answers four questions about a group: what its clients get, why, what Forestall is doing,
+// and what an operator can do. It reads the planner's inputs at the time of the request, and stores nothing, so
+// no value is older than the evidence. It has no clock and does no I/O.
+package diagnosis
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/forestall/forestall/api/convert"
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/problem"
+	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/scheduler"
+)
+
+// Evidence is the leader's unreplicated knowledge.
+type Evidence interface {
+	Score(forestall.ResourceID, time.Time) (forestall.FailureScore, bool)
+	Evidence(forestall.ResourceID) []forestall.Evidence
+	Waiting(forestall.OperationID) string
+}
+
+// Input is what a diagnosis is derived from.
+type Input struct {
+	State fsm.State
+	// View must cover the group, those that move with it, and all nodes.
+	View     scheduler.View
+	Evidence Evidence
+	Now      time.Time
+
+	// Decision is the planner's latest for the group. Alerts are those that fire for it, with current summaries.
+	Decision forestall.Decision
+	Alerts   []forestall.Alert
+	Traffic  *forestallpb.ClientTraffic
+}
+
+// Values of Diagnosis.severity.
+const (
+	critical = "critical"
+	warning  = "warning"
+	info     = "info"
+)
+
+// group is the state of one diagnosis.
+type group struct {
+	Input
+	forestall.Group
+	id        forestall.GroupID
+	policy    forestall.Policy
+	resources []forestall.Resource
+	op        forestall.Operation // the one that runs or awaits approval, if any
+
+	active, serving int
+	faults          []problem.Problem // of active instances, or else of the last one; those that do not serve come first
+	shared          *problem.Problem  // the likely cause of all faults, if that is outside the instances
+	failure         *problem.Problem  // of the last attempt to start an instance, if there has been no success since
+	risks           []problem.Problem
+}
+
+func read(in Input, g forestall.Group) *group {
+	k := &group{Input: in, Group: g, id: g.Spec.ID, policy: g.Spec.WithDefaults().Policy, resources: in.State.ResourcesOf(g.Spec.ID)}
+	if op, ok := in.State.Operation(g.Operation); ok && !op.State.Final() {
+		k.op = op
+	}
+	if !g.Deleting && !g.Spec.Stopped() {
+		k.findFaults()
+	}
+	return k
+}
+
+// Of returns the diagnosis of g.
+func Of(in Input, g forestall.Group) *forestallpb.Diagnosis {
+	k := read(in, g)
+	out := &forestallpb.Diagnosis{Clients: k.clients(), Traffic: in.Traffic, Rollout: k.rolloutState()}
+	add := func(severity string, all ...problem.Problem) {
+		for _, p := range all {
+			out.Problems, out.Severity = append(out.Problems, Message(p, in.Now)), worse(out.Severity, severity)
+		}
+	}
+	severity := warning
+	if k.down() {
+		severity = critical
+	}
+	add(severity, k.causes()...)
+	alerts := k.otherAlerts()
+	for _, a := range alerts {
+		if a.Severity == critical {
+			add(k.severityOf(a), alertProblem(a))
+		}
+	}
+	add(warning, k.risks...)
+	add(warning, k.standbyFaults()...)
+	for _, a := range alerts {
+		if a.Severity != critical {
+			add(warning, alertProblem(a))
+		}
+	}
+	if p, ok := k.rolledBack(); ok {
+		add(info, p)
+	}
+	if k.op.ID != "" && k.op.Kind != forestall.Drill {
+		out.Severity = worse(out.Severity, info)
+	}
+	if out.Severity != "" {
+		out.Response, out.NextSteps = k.response(), k.nextSteps()
+	}
+	return out
+}
+
+func worse(a, b string) string {
+	order := []string{"", info, warning, critical}
+	return order[max(slices.Index(order, a), slices.Index(order, b))]
+}
+
+// Message converts p to its API message.
+func Message(p problem.Problem, now time.Time) *forestallpb.Problem {
+	return &forestallpb.Problem{
+		Kind: string(p.Kind), Subject: p.Subject, Node: p.Node, Name: p.Name, Since: convert.Time(p.Since), Values: p.Values(), Unit: p.Unit,
+		Headline: p.Headline(now), Detail: p.Detail, Output: p.Output(),
+	}
+}
+
+// down reports whether the group should serve, and none of its instances does.
+func (k *group) down() bool { return k.serving == 0 && len(k.faults) > 0 }
+
+// noticeable is the share of failed requests from which they are mentioned first.
+const noticeable = 0.01
+
+// clients answers the first question. The routers' measurement comes before any conclusion from the probes.
+func (k *group) clients() string {
+	t := k.Traffic
+	rate, failed := problem.Quantity(t.GetRequests(), "per_second"), t.GetErrors()/max(t.GetRequests(), 1e-9)
+	waiting := ""
+	if t.GetStalled() > 0 {
+		waiting = fmt.Sprintf("; requests that wait for an overdue response: %d", t.GetStalled())
+	}
+	switch {
+	case k.Deleting:
+		return "the group is being deleted"
+	case k.Spec.Stopped():
+		return "the group is stopped, as its spec asks"
+	case k.fires(writesWait):
+		return "commits are blocked; reads are not affected"
+	case failed >= 0.995:
+		return "all requests fail (" + rate + ")" + waiting
+	case failed >= noticeable:
+		return fmt.Sprintf("%s of the requests fail (%s in all)%s", problem.Percent(failed), rate, waiting)
+	case k.down() && t.GetRequests() == 0:
+		return "no instance serves them" + waiting
+	case k.down():
+		return "no instance passes its checks, but the routers count no failed requests (" + rate + ")" + waiting
+	case t.GetRequests() > 0:
+		return "served: " + rate + ", " + errorShare(failed) + latency(t) + waiting
+	case k.serving == 0:
+		return "no instance has started yet"
+	case waiting != "":
+		return "no request completes" + waiting
+	}
+	return "served according to the checks; no router has seen a request recently"
+}
+
+func errorShare(failed float64) string {
+	if failed == 0 {
+		return "no errors"
+	}
+	return problem.Percent(failed) + " errors"
+}
+
+func latency(t *forestallpb.ClientTraffic) string {
+	if d := t.GetLatency().AsDuration(); d > 0 {
+		return ", p95 latency " + problem.Quantity(d.Seconds(), "seconds")
+	}
+	return ""
+}

@@ -1,0 +1,155 @@
+package diagnosis
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/problem"
+	"github.com/forestall/forestall/server/operation"
+	"github.com/forestall/forestall/server/scheduler"
+)
+
+func (k *group) awaitsOperator() bool { return k.op.ID != "" && operation.AwaitsOperator(k.op, k.Now) }
+
+// troubled reports whether an active instance has a fault or a risk, or is missing.
+func (k *group) troubled() bool { return len(k.faults)+len(k.risks) > 0 || k.failure != nil }
+
+// blocker returns the guard that keeps the planner from acting, other than the autonomy. A low score blocks nothing.
+func (k *group) blocker() *forestall.Guard {
+	var first *forestall.Guard
+	for i, g := range k.Decision.Guards {
+		switch {
+		case g.OK, g.Name == "autonomy":
+		case g.Name == "suspicion":
+			return nil
+		case g.Name == "hold":
+			return &k.Decision.Guards[i]
+		default:
+			first = cmp.Or(first, &k.Decision.Guards[i])
+		}
+	}
+	return first
+}
+
+// response answers the third question.
+func (k *group) response() string {
+	d, blocker := &k.Decision, k.blocker()
+	switch recommended := problem.Recommended(d); {
+	case k.op.State == forestall.AwaitingApproval:
+		return "it has proposed " + Describe(k.op) + ", and waits for approval"
+	case k.op.ID != "" && (k.op.Kind != forestall.Drill || !k.troubled()):
+		return k.progress()
+	case k.Recovery != nil:
+		return "nothing: automation is suspended after a restore of the cluster state"
+	case !k.troubled() && !k.fires(writesWait) && !k.fires(noStandbyReady) && len(k.standbyFaults()) == 0:
+		return k.afterRollback()
+	case d.Operation != "":
+		return "it is about to start " + article(problem.Noun(d.Operation))
+	case recommended != "":
+		return fmt.Sprintf("nothing, because its autonomy is %s; it recommends %s", d.Autonomy, Describe(Planned(d)))
+	case blocker != nil && blocker.Name == "hold":
+		return "nothing, because of a " + blocker.Value
+	case k.policy.Autonomy == forestall.Observe:
+		return "nothing, because its autonomy is observe"
+	case blocker != nil && blocker.Name == "retry":
+		return "it will try again (" + blocker.Value + ")"
+	case k.shared != nil:
+		return "nothing, because a restart or a move would not help"
+	case blocker != nil:
+		return fmt.Sprintf("it cannot act: %s (guard %s)", blocker.Value, blocker.Name)
+	}
+	return k.waiting()
+}
+
+func (k *group) afterRollback() string {
+	if _, undone := k.rolledBack(); undone {
+		return "it has returned to the previous release, and will not try this one again"
+	}
+	return "nothing; no operation is due"
+}
+
+// waiting explains a decision that proposes no operation.
+func (k *group) waiting() string {
+	switch k.Decision.Class {
+	case "workload":
+		return "nothing, because the risk comes from the load, and would follow it to another host"
+	case "path", "sensor":
+		return "nothing, because the risk is in the network or the telemetry, so a move would not help"
+	case "prediction-off":
+		return "nothing before a failure, because policy.prediction is off"
+	case "too-late":
+		return "it waits for the failure, because a new standby would not be ready in time"
+	case scheduler.ClassRemedyWait:
+		return "it has run the remedy command, and waits for its effect"
+	case "failed-no-standby", "no-carrier":
+		return "nothing, because it has no standby and cannot start one"
+	}
+	if len(k.faults) == 0 && len(k.risks) > 0 {
+		return fmt.Sprintf("it watches the score, and moves the group if that reaches %d and a standby is ready", k.policy.Activate)
+	}
+	for _, f := range k.faults {
+		if r, _ := k.State.Resource(forestall.ResourceID(f.Subject)); r.Health == forestall.HealthFailed {
+			return "nothing; forestall explain " + string(k.id) + " gives the reason"
+		}
+	}
+	if len(k.faults) == 0 || !repairable(k.faults[0]) {
+		return "it only reports this, because a restart or a move is not known to help"
+	}
+	return "it waits to see whether the fault outlasts the tolerance of " + problem.Span(k.Spec.Tolerance())
+}
+
+// progress describes the running operation.
+func (k *group) progress() string {
+	op := k.op
+	switch {
+	case op.State == forestall.Undoing:
+		return "it is rolling back " + Describe(op)
+	case op.Kind == forestall.Rollout && k.awaitsOperator():
+		return fmt.Sprintf("it has paused %s at %s of the traffic, and waits for approval", Describe(op), problem.Percent(k.releaseShare()))
+	case op.Kind == forestall.Rollout:
+		return fmt.Sprintf("it is running %s, which has %s of the traffic", Describe(op), problem.Percent(k.releaseShare()))
+	}
+	text := fmt.Sprintf("it is running %s: step %s, for %s", Describe(op), op.Step, problem.Span(max(0, k.Now.Sub(operation.StepStart(op)))))
+	if waits := problem.Gist(k.Evidence.Waiting(op.ID)); waits != "" {
+		text += " (" + waits + ")"
+	}
+	return text
+}
+
+// Planned returns the operation that d recommends.
+func Planned(d *forestall.Decision) forestall.Operation {
+	return forestall.Operation{Kind: problem.Recommended(d), Source: d.Source, Destination: d.Destination, Node: d.Node, Environment: d.Environment}
+}
+
+// Describe names an operation with its resources, such as "a failover from db-1 to db-2".
+func Describe(op forestall.Operation) string {
+	noun := problem.Noun(op.Kind)
+	where := cmp.Or(string(op.Node), string(op.Environment))
+	switch op.Kind {
+	case forestall.PreProvision:
+		return "the start of " + cmp.Or(string(op.Destination), "an instance") + prefixed(" on ", where)
+	case forestall.Rollout:
+		return "the rollout" + prefixed(" of ", release(op))
+	case forestall.Deprovision, forestall.Drill:
+		return "the " + noun + prefixed(" of ", string(op.Destination))
+	case forestall.Failover, forestall.Switchover, forestall.Failback, forestall.Migrate:
+		return article(noun) + prefixed(" from ", string(op.Source)) + prefixed(" to ", cmp.Or(string(op.Destination), where))
+	}
+	return article(noun) + prefixed(" of ", string(op.Source))
+}
+
+func article(noun string) string {
+	if strings.ContainsAny(noun[:min(1, len(noun))], "aeiou") {
+		return "an " + noun
+	}
+	return "a " + noun
+}
+
+func prefixed(prefix, text string) string {
+	if text == "" {
+		return ""
+	}
+	return prefix + text
+}

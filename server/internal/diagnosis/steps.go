@@ -1,0 +1,270 @@
+package diagnosis
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/problem"
+	"github.com/forestall/forestall/server/operation"
+	"github.com/forestall/forestall/server/scheduler"
+)
+
+type step = forestallpb.NextStep
+
+const (
+	maxSteps = 3
+	// slowStep is how much longer than the tolerance a step of a repair may take before an operator should look.
+	slowStep = 10 * time.Second
+)
+
+// Repair returns the first thing that an operator should do about the faults of g, or nil if that is nothing.
+// It needs none of in.Evidence, in.Alerts and in.Traffic.
+func Repair(in Input, g forestall.Group) *forestallpb.NextStep {
+	if all := read(in, g).nextSteps(); len(all) > 0 {
+		return all[0]
+	}
+	return nil
+}
+
+// nextSteps answers the fourth question.
+func (k *group) nextSteps() []*step {
+	var all []*step
+	switch {
+	case k.awaitsOperator():
+		all = append(all, k.approve())
+	case k.Recovery != nil:
+		all = append(all, &step{Text: "check what runs, and accept it to resume automation", Command: "forestall group accept " + string(k.id)})
+	case k.failure != nil:
+		all = append(all, k.readLog("fix what keeps it from starting; its log should show that", k.failure.Subject))
+		if k.op.ID == "" && k.Decision.Autonomy != forestall.Auto {
+			all = append(all, k.repairs()...)
+		}
+	case k.op.ID != "" && k.op.Kind != forestall.Drill && k.op.Kind != forestall.Rollout:
+		if k.Now.Sub(operation.StepStart(k.op)) > k.Spec.Tolerance()+slowStep && k.down() {
+			text := "see why the " + problem.Noun(k.op.Kind) + " is waiting"
+			all = append(all, &step{Text: text, Command: "forestall operation describe " + string(k.op.ID), Action: "describe", Subject: string(k.op.ID)})
+		}
+	case k.shared != nil && k.shared.Kind == problem.DependencyDown:
+		id := k.shared.Subject
+		all = append(all, &step{Text: "restore " + id + " first", Command: "forestall group describe " + id, Action: "describe", Subject: id})
+	case k.shared != nil:
+		all = append(all, k.readLog(k.shared.Advice(), ""))
+	case len(k.faults) > 0:
+		all = k.repairs()
+	case len(k.risks) > 0:
+		all = k.preventions()
+	}
+	if len(all) == 0 && k.op.ID == "" {
+		all = k.housekeeping()
+	}
+	return all[:min(len(all), maxSteps)]
+}
+
+func (k *group) approve() *step {
+	s := &step{Text: "approve the " + problem.Noun(k.op.Kind), Command: "forestall operation approve " + string(k.op.ID), Action: "approve", Subject: string(k.op.ID)}
+	if k.op.Kind == forestall.Rollout && k.op.State == forestall.Running {
+		s.Text = "continue the rollout, or end it with forestall rollout abort " + string(k.id)
+	}
+	return s
+}
+
+func (k *group) readLog(text, resource string) *step {
+	return &step{Text: text, Command: "forestall logs " + string(k.id), Action: "logs", Subject: resource}
+}
+
+// repairable reports whether replacing or restarting the instance can end a fault.
+func repairable(p problem.Problem) bool {
+	switch p.Kind {
+	case problem.LosesWork:
+		return p.Cause == problem.ByInstance || p.Cause == problem.ByLink || p.Cause == ""
+	case problem.ProbeFails:
+		return p.Cause != problem.ByLoad
+	}
+	return p.Kind != problem.Rejects && p.Kind != problem.NotReporting && p.Kind != problem.Recovering
+}
+
+// repairs returns the steps for the worst fault. It offers only operations that the planner would accept from
+// an operator right now, so the first command works.
+func (k *group) repairs() (all []*step) {
+	fault := problem.Problem{Kind: problem.NoInstance}
+	if len(k.faults) > 0 {
+		fault = k.faults[0]
+	}
+	source, _ := k.State.Resource(forestall.ResourceID(fault.Subject))
+	if !source.IsActive() {
+		source = forestall.Resource{}
+	}
+	recommended, moveHelps := problem.Recommended(&k.Decision), k.View.Seen[source.ID].Service.MoveHelps
+	var veto *forestall.Guard
+	if repairable(fault) || moveHelps {
+		for _, kind := range k.candidates(fault, &source, recommended) {
+			d := k.try(kind, source.ID)
+			if blocked := scheduler.Binding(d); blocked == nil && k.ready(&d) {
+				all = append(all, k.start(kind, &d))
+			} else if kind == forestall.Failover && blocked != nil && slices.Contains(needOperator, blocked.Name) {
+				veto = blocked
+			}
+		}
+	}
+	if recommended != "" && !slices.ContainsFunc(all, func(s *step) bool { return s.GetAction() == string(recommended) }) {
+		all = append(all, k.recommendation())
+	}
+	if advice := fault.Advice(); advice != "" {
+		all = append(all, &step{Text: advice})
+	} else if len(all) == 0 && veto == nil && fault.Kind != problem.Recovering {
+		all = append(all, k.readLog("find the cause in the log", fault.Subject))
+	}
+	blocker := k.blocker()
+	switch {
+	case veto != nil: // the planner's remedy names the command, whereas the request's refers to it
+		if blocker != nil && blocker.Name == veto.Name {
+			veto = blocker
+		}
+		all = append(all, k.unblock(veto))
+	case blocker != nil && blocker.Name == "hold":
+		all = slices.Insert(all, min(1, len(all)), k.unblock(blocker))
+	case blocker != nil && blocker.Name != "retry" && blocker.Name != "still-failing" && len(all) < 2:
+		all = append(all, k.unblock(blocker))
+	}
+	return all
+}
+
+// needOperator lists the guards that only an operator's decision about the data or the old primary can pass.
+var needOperator = []string{"acknowledged-writes", "lease-proof", "writer-policy"}
+
+// candidates returns the kinds of operation that could end a fault, the best first.
+func (k *group) candidates(fault problem.Problem, source *forestall.Resource, recommended forestall.OperationKind) []forestall.OperationKind {
+	kinds := []forestall.OperationKind{forestall.Switchover, forestall.RollingRestart}
+	if source.Health == forestall.HealthFailed || source.ID == "" {
+		kinds = []forestall.OperationKind{forestall.Failover, forestall.Restart}
+	}
+	hostsFault := []problem.Kind{problem.HostLost, problem.HostOff, problem.Isolated, problem.Unreachable, problem.CannotWrite, problem.Paused}
+	switch {
+	case slices.Contains(hostsFault, fault.Kind), fault.Cause == problem.ByLink, !repairable(fault), source.ID == "":
+		return kinds[:1] // a restart in place would meet the same fault
+	case recommended == kinds[1]:
+		slices.Reverse(kinds)
+	}
+	return kinds
+}
+
+// try returns the planner's decision on an operator's request.
+func (k *group) try(kind forestall.OperationKind, source forestall.ResourceID) forestall.Decision {
+	request := scheduler.Request{By: "an operator", Reason: "diagnosis", Kind: kind, Source: source}
+	return scheduler.Decide(scheduler.NewRequestSnapshot(k.State, k.View, k.Group, k.Now, request))
+}
+
+// ready reports whether the destination of d is ready. An operator may override that, but should not be told to.
+func (*group) ready(d *forestall.Decision) bool {
+	return !slices.ContainsFunc(d.Guards, func(g forestall.Guard) bool { return g.Name == "destination-ready" && !g.OK })
+}
+
+// start returns the step that starts the operation which d has accepted.
+func (k *group) start(kind forestall.OperationKind, d *forestall.Decision) *step {
+	s := &step{Command: problem.StartCommand(kind, k.id), Action: string(kind), Subject: string(d.Source)}
+	switch to := cmp.Or(string(d.Destination), string(d.Node)); kind {
+	case forestall.Failover:
+		s.Text = "fail over to " + to
+	case forestall.Switchover:
+		s.Text = "switch over to " + to
+	default:
+		s.Text, s.Action = "restart "+string(d.Source), string(forestall.Restart)
+	}
+	if d.Source != "" && (k.active > 1 || kind == forestall.RollingRestart) {
+		s.Command += " --from " + string(d.Source)
+	}
+	return s
+}
+
+// recommendation returns the step that carries out the planner's recommendation.
+func (k *group) recommendation() *step {
+	kind := problem.Recommended(&k.Decision)
+	s := &step{Text: "start " + Describe(Planned(&k.Decision)), Command: problem.RecommendedCommand(&k.Decision), Action: string(kind)}
+	if kind == forestall.PreProvision {
+		s.Text = "add a standby" + prefixed(" in ", string(k.Decision.Environment))
+		if k.troubled() {
+			s.Text += ", and then move the group to it"
+		}
+	}
+	return s
+}
+
+// unblock returns the step that lets a guard pass.
+func (k *group) unblock(g *forestall.Guard) *step {
+	s := &step{Text: g.Lifts, Guard: g.Name}
+	for _, mode := range []forestall.Mode{forestall.Kill, forestall.Maintenance, forestall.Pause} {
+		if h, held := k.State.HoldAt(k.Now, mode, k.id, k.Decision.Source); held && g.Name == "hold" {
+			verb := strings.Replace(string(mode), string(forestall.Kill), "kill-switch", 1)
+			s.Text = "end the " + strings.ReplaceAll(verb, "-", " ") + ", so that Forestall can act"
+			s.Command = strings.TrimSpace(fmt.Sprintf("forestall %s off %s %s", verb, h.Scope, h.Name))
+			break
+		}
+	}
+	return s
+}
+
+// preventions returns the steps for a forecast failure.
+func (k *group) preventions() (all []*step) {
+	risk, blocker := k.risks[0], k.blocker()
+	source := forestall.ResourceID(risk.Subject)
+	switch {
+	case problem.Recommended(&k.Decision) != "":
+		all = append(all, k.recommendation())
+	case k.Decision.Operation != "", k.Decision.Class == "prepared" && k.policy.Autonomy == forestall.Auto && k.standbyReady():
+	case k.Decision.Class == "workload":
+		return []*step{{Text: "raise the limit, reduce the load or add instances"}}
+	case k.Decision.Class == "path", k.Decision.Class == "sensor":
+		return []*step{{Text: "check the network and the telemetry of " + risk.Node}}
+	default:
+		for _, kind := range []forestall.OperationKind{forestall.Switchover, forestall.RollingRestart} {
+			inMemory := !strings.Contains(risk.Name, "disk") && !strings.Contains(risk.Name, "inodes") && !strings.HasPrefix(risk.Name, "host.")
+			if d := k.try(kind, source); scheduler.Binding(d) == nil && k.ready(&d) && (kind == forestall.Switchover || inMemory && risk.When != nil) {
+				all = append(all, k.start(kind, &d))
+				break
+			}
+		}
+		if blocker != nil {
+			all = append(all, k.unblock(blocker))
+		}
+	}
+	if risk.When != nil {
+		all = append(all, &step{Text: "stop the growth, or raise the limit", Command: "forestall forecast " + string(k.id)})
+	}
+	return all
+}
+
+func (k *group) standbyReady() bool {
+	return slices.ContainsFunc(k.resources, func(r forestall.Resource) bool { return r.Role == forestall.RoleStandby && k.View.Seen[r.ID].Ready })
+}
+
+// housekeeping returns the steps for a group whose active instances have neither a fault nor a risk.
+func (k *group) housekeeping() (all []*step) {
+	for _, fault := range k.standbyFaults() {
+		if advice := fault.Advice(); advice != "" {
+			all = append(all, &step{Text: advice})
+		} else if k.Decision.Operation == "" && fault.Kind != problem.Recovering {
+			all = append(all, k.readLog("find the cause in the standby's log", strings.TrimPrefix(fault.Subject, "standby ")))
+		}
+	}
+	lacksStandby := k.fires(writesWait) || k.fires(noStandbyReady) || len(all) > 0
+	switch blocker := k.blocker(); {
+	case !lacksStandby:
+	case problem.Recommended(&k.Decision) != "":
+		all = append(all, k.recommendation())
+	case blocker != nil && blocker.Name != "retry":
+		all = append(all, k.unblock(blocker))
+	}
+	if k.fires(writesWait) {
+		all = append(all, &step{Text: "to commit without a standby, at the risk of losing writes, change sync_policy in the spec", Guard: "synchrony"})
+	}
+	if _, undone := k.rolledBack(); undone && len(all) == 0 {
+		id := string(k.State.LatestRollout(k.id).ID)
+		all = append(all, &step{Text: "fix the release, and roll it out again", Command: "forestall operation describe " + id, Action: "describe", Subject: id})
+	}
+	return all
+}

@@ -1,0 +1,71 @@
+package facts
+
+import (
+	"cmp"
+	"strings"
+	"time"
+
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/problem"
+)
+
+// FailureOf returns what the evidence shows about a resource that has failed or does not respond.
+func FailureOf(r *forestall.Resource, seen *Observation, now time.Time) problem.Problem {
+	is, kind := ConditionOf(r, false, seen, now), problem.Failed
+	agentGone := is.Silent || is.Process == ProcessUnknown
+	switch {
+	case seen.HostOff:
+		kind = problem.HostOff
+	case is.Process == Exited:
+		kind = problem.Exited
+	case is.Process == ReadOnly:
+		kind = problem.ReadOnly
+	case is.Paused != "":
+		kind = problem.Paused
+	case seen.Fault != "":
+		kind = problem.CannotWrite
+	case is.Reach == Isolated:
+		kind = problem.Isolated
+	case agentGone && is.Failing() && (seen.Failure == forestall.ProbeNoConnection || seen.Failure == forestall.ProbeRefused):
+		kind = problem.HostLost
+	case is.Failing():
+		kind = problem.ProbeFails
+	case is.Losing, seen.Service.Down:
+		kind = problem.LosesWork
+	case agentGone:
+		kind = problem.NotReporting
+	case is.Runs() && is.Reach == Reachable:
+		kind = problem.Recovering
+	}
+	return faultAs(kind, r, seen)
+}
+
+// faultAs returns a fault of r with the values that its kind needs.
+func faultAs(kind problem.Kind, r *forestall.Resource, seen *Observation) problem.Problem {
+	p := problem.Problem{Kind: kind, Subject: string(r.ID), Node: string(r.Node), Since: seen.FailingSince, Detail: seen.FailureWhy}
+	if r.Health != forestall.Healthy && (p.Since.IsZero() || r.HealthSince.Before(p.Since) && r.Health == forestall.HealthFailed) {
+		p.Since = r.HealthSince
+	}
+	switch kind {
+	case problem.Exited:
+		p.Note, p.Detail = problem.Exit(seen.Why), seen.Why
+	case problem.Paused:
+		if seen.Paused == forestall.PausedByIOError {
+			p.Note = "after an I/O error, or because its disk is full"
+		}
+	case problem.CannotWrite:
+		if p.Note, p.Detail = "I/O errors, or a read-only file system", seen.FaultWhy; seen.Fault == forestall.FaultNoSpace {
+			p.Note = "its disk is full"
+		}
+	case problem.ProbeFails:
+		_, result, _ := strings.Cut(seen.FailureWhy, ": ") // it begins with the probe and the node
+		p.Name, p.Failure, p.Status, p.Note = seen.FailingProbe, seen.Failure, seen.FailureStatus, problem.Gist(result)
+	case problem.LosesWork:
+		p.Since, p.Share, p.Cause = cmp.Or(seen.Service.Since, p.Since), float64(seen.Service.Lost)/100, seen.Service.Cause
+	case problem.Failed:
+		p.Note, p.Detail = problem.Gist(r.Reason), r.Reason
+	case problem.Recovering:
+		p.Since, p.Detail = time.Time{}, r.Reason
+	}
+	return p
+}

@@ -1,0 +1,124 @@
+package incident
+
+import (
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/forestall/forestall/internal/problem"
+	"github.com/forestall/forestall/server/internal/history"
+)
+
+// sample is one interval of the history.
+type sample struct {
+	period
+	value float64
+}
+
+// samples adds up the selected series, oldest first. Each time comes from the finest resolution that has data for it
+// or for an earlier time.
+func (r *record) samples(selects func(history.Series) bool) (all []sample) {
+	for _, resolution := range r.History {
+		sums, step := map[uint32]float64{}, time.Duration(0)
+		for _, s := range resolution {
+			for i := 0; selects(s) && i < len(s.Times); i++ {
+				sums[s.Times[i]], step = sums[s.Times[i]]+float64(s.Values[i]), s.Step
+			}
+		}
+		var earlier []sample
+		for _, t := range slices.Sorted(maps.Keys(sums)) {
+			from := time.Unix(int64(t), 0).UTC()
+			if to := from.Add(step); len(all) == 0 || !to.After(all[0].from) {
+				earlier = append(earlier, sample{period{from: from, to: to}, sums[t]})
+			}
+		}
+		all = append(earlier, all...)
+	}
+	return all
+}
+
+func signal(name string) func(history.Series) bool {
+	return func(s history.Series) bool { return s.Signal == name }
+}
+
+// outage is a period in which a noticeable share of the requests failed.
+type outage struct {
+	period
+	failed, worst float64 // the number of requests, and the highest share
+	coarse        bool    // failed is an upper bound, because a long interval holds its highest rate
+}
+
+const (
+	// failing is the share of failed requests that a timeline shows, and severe the one that opens an incident.
+	failing, severe = 0.02, 0.2
+	// fewest is the number of failed requests below which a share means nothing.
+	fewest = 5
+)
+
+func (r *record) addOutages() {
+	requests := map[time.Time]float64{}
+	for _, s := range r.samples(signal("router.requests")) {
+		requests[s.from] = s.value
+	}
+	for _, s := range r.samples(signal("router.errors")) {
+		share := s.value / max(s.value, requests[s.from])
+		if !(share >= failing) {
+			continue
+		}
+		if n := len(r.outages); n == 0 || !r.outages[n-1].covers(s.from, 5*history.Step) {
+			r.outages = append(r.outages, outage{period: s.period})
+		}
+		o, length := &r.outages[len(r.outages)-1], s.to.Sub(s.from)
+		o.to, o.failed, o.worst, o.coarse = s.to, o.failed+s.value*length.Seconds(), max(o.worst, share), o.coarse || length > history.Step
+	}
+	for i := range r.outages {
+		o := &r.outages[i]
+		if o.role = precedes; o.worst >= severe && o.failed >= fewest {
+			o.role = opens
+			r.causes = append(r.causes, cause{o.from, fromOther + 1, "requests failed, and no instance was found to be at fault"})
+		}
+		r.add(entry{at: o.from, kind: "requests", severity: critical, text: "Requests began to fail"})
+		if r.Now.Sub(o.to) < 2*history.Step {
+			o.to = time.Time{}
+		} else {
+			r.add(entry{at: o.to, kind: "recovery", severity: info, text: "Requests stopped failing; " + failures(o.failed, o.worst, o.coarse)})
+		}
+		r.periods = append(r.periods, o.period)
+	}
+}
+
+// failures describes an estimated number of failed requests with two digits.
+func failures(failed, worst float64, coarse bool) string {
+	unit, estimate := math.Pow(10, max(0, math.Floor(math.Log10(failed))-1)), "about"
+	if coarse {
+		estimate = "at most"
+	}
+	return fmt.Sprintf("%s %.0f failed (up to %s at a time)", estimate, max(1, math.Round(failed/unit)*unit), problem.Percent(worst))
+}
+
+// addScores adds the times at which a Failure Score rose to the threshold for a standby.
+func (r *record) addScores() {
+	resources := map[string]bool{}
+	for _, s := range slices.Concat(r.History...) {
+		if s.Signal == history.Score {
+			resources[s.Resource] = true
+		}
+	}
+	threshold := r.Group.Spec.WithDefaults().Policy.PreProvision
+	for _, id := range slices.Sorted(maps.Keys(resources)) {
+		var raised []period
+		for _, s := range r.samples(func(s history.Series) bool { return s.Signal == history.Score && s.Resource == id }) {
+			switch n := len(raised); {
+			case s.value < float64(threshold):
+			case n > 0 && raised[n-1].covers(s.from, quietFor):
+				raised[n-1].to = s.to
+			default:
+				raised = append(raised, period{s.from, s.to, precedes})
+				r.add(entry{at: s.from, kind: "warning", severity: warning, text: fmt.Sprintf("The Failure Score of %s rose to %.0f", id, s.value)})
+			}
+		}
+		r.periods = append(r.periods, raised...)
+	}
+}
