@@ -19,7 +19,7 @@ export async function readIncident({ page, button, link, panel, see, inspect }, 
   await link("Incident timeline", panel("Diagnosis")).click();
   await see("Ongoing");
   await see(cause, panel("Summary"));
-  await see(cause, panel("Timeline"));
+  await see(/^Fault$/, panel("Timeline"));
   await inspect("incident");
   const [file] = await Promise.all([page.waitForEvent("download"), button("Download Markdown").click()]);
   assert.match(file.suggestedFilename(), new RegExp(`^${id}-incident-[-\\dT]+Z\\.md$`));

@@ -215,7 +215,7 @@ test("web UI against a real cluster", async (t) => {
     await see(/at this rate, limit in about \d/, panel("Contributing metrics"));
     await page.getByRole("main").getByRole("link", { name: "Forecast" }).click();
     const leak = page.getByRole("region", { name: /^memory\.\w+ of shop-1 on / }).first();
-    await see(/^\d+% likely to reach its limit, around /, leak);
+    await see(/^\d+% likely to fail within 3 min$/, leak);
     await see(/^Plan: .*approval/, leak);
 
     await visit("Overview");

@@ -5,7 +5,8 @@ import { signalName } from "../signals";
 import { Culprits } from "./Culprits";
 import { inAbout } from "./estimates";
 import { ForecastChart } from "./ForecastChart";
-import { ForecastStatus, historyOf, isDate, outlook, Owner, ownerOf, percent, type Forecast } from "./parts";
+import { Outlook } from "./Outlook";
+import { ForecastStatus, historyOf, isDate, Owner, ownerOf, percent, type Forecast } from "./parts";
 
 /** A series that needs attention, with its plan. A certificate has no history or chart. */
 export function ForecastCard({ forecast: f, now }: { forecast: Forecast; now: number }) {
@@ -34,7 +35,11 @@ export function ForecastCard({ forecast: f, now }: { forecast: Forecast; now: nu
               <GroupLink key={id} id={id} />
             ))}
           </Group>
-          {f.expected && <Text fw={600}>{outlook(f, now)}</Text>}
+          {f.expected && (
+            <Text fw={600}>
+              <Outlook forecast={f} now={now} withReason />
+            </Text>
+          )}
           <Text style={{ overflowWrap: "anywhere" }}>{f.reason}</Text>
           {f.risks?.some((r) => r.probability !== f.confidence) && (
             <Text>

@@ -2,7 +2,8 @@ import { Group, Stack, Text } from "@mantine/core";
 import { useForecasts } from "../api/queries";
 import { Hint, Loaded, Panel, To } from "../components/basics";
 import { signalName } from "../signals";
-import { allClear, forecastKey, ForecastStatus, isDate, outlook, Owner, percentUsed } from "./parts";
+import { Outlook } from "./Outlook";
+import { allClear, forecastKey, ForecastStatus, isDate, Owner, percentUsed } from "./parts";
 
 /** The Overview's summary: the most urgent series, or else the fullest. */
 export function ForecastPanel() {
@@ -27,7 +28,11 @@ export function ForecastPanel() {
                   <Owner of={f} />
                   {!isDate(f) && `: ${percentUsed(f)} used`}
                 </Hint>
-                {f.expected && <Text>{outlook(f, now)}</Text>}
+                {f.expected && (
+                  <Text>
+                    <Outlook forecast={f} now={now} />
+                  </Text>
+                )}
               </Stack>
             ))}
           </>

@@ -8,7 +8,8 @@ import { TimeRange, useGroupHistory } from "./TimeRange";
 export function Clients({ group }: { group: Message<"Group"> }) {
   const { history, series, range } = useGroupHistory(group);
   const protocol = (group.route?.listen ?? group.spec?.listen)?.protocol ?? "tcp";
-  const load = (
+  // The demand is measured at the instances, so it is too low while they do not serve.
+  const load = group.serving && (
     <>
       {group.load?.summary && <Text size="sm">Load: {group.load.summary}.</Text>}
       {group.load?.scaling && <Text size="sm">Scaling: {group.load.scaling}.</Text>}

@@ -1,10 +1,11 @@
 import { Group, Text } from "@mantine/core";
-import { StepFix } from "../actions/fixes";
+import { AlertFix, StepFix } from "../actions/fixes";
 import { OperationActions } from "../actions/operations";
 import type { Message } from "../api/client";
 import { Detail, Fact, Status, To } from "../components/basics";
 import { Output, Reason } from "../components/Reason";
-import { OperationLink } from "../pages/Operations";
+import { alertName } from "../format";
+import { operationName } from "../operations";
 
 interface Props {
   group: Message<"Group">;
@@ -28,15 +29,23 @@ export function Diagnosis({ group, diagnosis, operations }: Props) {
     <section aria-label="Diagnosis" className={`notice diagnosis tone-${tones[severity] ?? "info"}`}>
       <dl className="facts">
         <Fact name="Clients">{clients}</Fact>
-        <Fact name="Cause">{problems.length > 0 && <Cause problems={problems} />}</Fact>
+        <Fact name="Cause">
+          {problems.length > 0 && (
+            <Cause problems={problems} fixesFor={steps.length === 0 ? group.spec?.id : undefined} />
+          )}
+        </Fact>
         <Fact name="Forestall">
           {(response || others.length > 0) && (
             <>
               {response}
               {others.map((op) => (
                 <Group key={op.id} gap="xs" mt={response ? 4 : 0}>
-                  <OperationLink operation={op} />
-                  {!response && <Status of={op.state} />}
+                  <To href={`/operations/${op.id}`}>Open the operation</To>
+                  {!response && (
+                    <Text>
+                      {operationName(op)} <Status of={op.state} />
+                    </Text>
+                  )}
                   <OperationActions operation={op} />
                 </Group>
               ))}
@@ -66,38 +75,46 @@ export function Diagnosis({ group, diagnosis, operations }: Props) {
           )}
         </Fact>
       </dl>
-      {severity && <To href={`/groups/${group.spec?.id}/incident`}>Incident timeline</To>}
+      {problems.length > 0 && <To href={`/groups/${group.spec?.id}/incident`}>Incident timeline</To>}
     </section>
   );
 }
 
-function Cause({ problems }: { problems: Message<"Problem">[] }) {
+interface CauseProps {
+  problems: Message<"Problem">[];
+  /** The group, if its alerts should have their own buttons. */
+  fixesFor?: string;
+}
+
+function Cause({ problems, fixesFor }: CauseProps) {
   const rest = problems.slice(shownProblems);
   return (
     <>
-      <Problems problems={problems.slice(0, shownProblems)} />
+      <Problems problems={problems.slice(0, shownProblems)} fixesFor={fixesFor} />
       {rest.length > 0 && (
         <details>
           <Text component="summary" mt={6}>
             {rest.length} more
           </Text>
-          <Problems problems={rest} />
+          <Problems problems={rest} fixesFor={fixesFor} />
         </details>
       )}
     </>
   );
 }
 
-function Problems({ problems }: { problems: Message<"Problem">[] }) {
+function Problems({ problems, fixesFor }: CauseProps) {
   return (
     <ul>
       {problems.map(({ kind, subject, node, name, headline, output, detail }, i) => (
         <li key={[kind, subject, node, name].join()}>
-          <Text fw={600}>
+          <Text fw={kind === "alert" ? undefined : 600}>
+            {kind === "alert" && <b>{alertName(name)}: </b>}
             <Reason text={headline} />
           </Text>
           {output && output !== problems[i - 1]?.output && <Output text={output} />}
           <Detail text={detail} />
+          {kind === "alert" && fixesFor && <AlertFix alert={{ name, node, subject, group: fixesFor }} />}
         </li>
       ))}
     </ul>

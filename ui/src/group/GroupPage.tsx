@@ -97,6 +97,7 @@ export default function GroupPage({ id }: { id: string }) {
               {failed && <Risk group={group} policy={policy} operations={notable} />}
               <KeptFiles files={group.kept_files} warning={group.data_warning} />
               <Remedies group={group} />
+              {decision && <Decision group={group} decision={decision} />}
               <Panel title="Operations" actions={<To href={`/events?group=${id}`}>Events</To>}>
                 <OperationTable operations={operations} empty="No operations yet." />
               </Panel>
@@ -107,7 +108,6 @@ export default function GroupPage({ id }: { id: string }) {
               <Protection group={group} />
               <Backups group={group} />
               <Secrets group={group} />
-              {decision && <Decision group={group} decision={decision} />}
               {latest && <LatestOperation id={latest} />}
             </Stack>
           </div>

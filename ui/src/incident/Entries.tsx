@@ -1,13 +1,13 @@
 import { Text } from "@mantine/core";
 import type { Message } from "../api/client";
-import { Detail, Time, To } from "../components/basics";
+import { Hint, Time, To } from "../components/basics";
 import { Reason } from "../components/Reason";
 import { label } from "../format";
 import "./entries.css";
 
 const tones: Record<string, string> = { critical: "bad", warning: "warn" };
 
-/** The timeline of an incident. The steps of an operation do not repeat its link. */
+/** The timeline of an incident. The first entry of each operation links to it. */
 export function Entries({ entries = [] }: { entries?: Message<"IncidentEntry">[] }) {
   return (
     <ol className="entries">
@@ -20,13 +20,19 @@ export function Entries({ entries = [] }: { entries?: Message<"IncidentEntry">[]
             {label(kind.replace("-", " "))}
           </span>
           <div>
-            <Text>
-              <Reason text={text} />{" "}
-              {operation && operation !== entries[i - 1]?.operation && (
-                <To href={`/operations/${operation}`}>Open the operation</To>
-              )}
-            </Text>
-            <Detail text={detail} />
+            {detail ? (
+              <details>
+                <Text component="summary">{text}</Text>
+                <Hint>
+                  <Reason text={detail} />
+                </Hint>
+              </details>
+            ) : (
+              <Text>{text}</Text>
+            )}
+            {operation && entries.findIndex((entry) => entry.operation === operation) === i && (
+              <To href={`/operations/${operation}`}>Open the operation</To>
+            )}
           </div>
         </li>
       ))}

@@ -72,7 +72,8 @@ function Summary({ incident }: { incident: Incident }) {
         <Fact name="Data loss">
           {loss && (
             <>
-              <span className={loss === "possible" ? "failures" : undefined}>{label(loss)}.</span> {lossDetail}
+              <span className={loss === "possible" ? "failures" : undefined}>{label(loss)}</span>
+              {lossDetail && `: ${lossDetail}`}
             </>
           )}
         </Fact>

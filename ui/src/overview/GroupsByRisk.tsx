@@ -71,7 +71,7 @@ export function GroupsByRisk() {
                 Group: (g) => (
                   <>
                     <GroupLink id={g.id} />
-                    <Text size="xs" c="dimmed" visibleFrom="sm">
+                    <Text size="xs" c="dimmed" className="nowrap" visibleFrom="sm">
                       {g.driver} · {g.autonomy}
                     </Text>
                   </>
