@@ -54,19 +54,6 @@ test("web UI against a real cluster", async (t) => {
     );
   });
 
-  await step("the forecast shows the hosts before there is any group", async () => {
-    await see(/^Node /, panel("Forecast"));
-    await panel("Forecast").getByRole("link", { name: "Show all" }).click();
-    const row = field("Steady series").getByRole("row", { name: "Node east-1" }).first();
-    await see("Too new", row);
-    await row.locator("summary").click();
-    await page.getByRole("img", { name: "of Node east-1 over time" }).first().locator("canvas").waitFor();
-    await see("set monitoring.prometheus");
-    await see("No forecast has been checked yet", panel("Accuracy"));
-    await capture("forecast-empty");
-    await visit("Overview");
-  });
-
   await step("the form describes a synchronous MySQL group", () => reviewMySQLGroup({ ...ui, page }));
 
   await step("the form describes an image, and shows the progress of its pull", async () => {
@@ -90,6 +77,20 @@ test("web UI against a real cluster", async (t) => {
     await see(/layer [2-9]/, dialog());
     await button("Back", dialog()).click();
     await link("Discard").click();
+  });
+
+  // Agents report their first forecasts after 10 s, which the steps above mostly cover.
+  await step("the forecast shows the hosts before there is any group", async () => {
+    await see(/^Node /, panel("Forecast"));
+    await panel("Forecast").getByRole("link", { name: "Show all" }).click();
+    const row = field("Steady series").getByRole("row", { name: "Node east-1" }).first();
+    await see("Too new", row);
+    await row.locator("summary").click();
+    await page.getByRole("img", { name: "of Node east-1 over time" }).first().locator("canvas").waitFor();
+    await see("set monitoring.prometheus");
+    await see("No forecast has been checked yet", panel("Accuracy"));
+    await capture("forecast-empty");
+    await visit("Overview");
   });
 
   await step("a group is created by form, with errors at the field", async () => {

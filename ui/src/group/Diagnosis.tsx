@@ -87,10 +87,13 @@ interface CauseProps {
 }
 
 function Cause({ problems, fixesFor }: CauseProps) {
-  const rest = problems.slice(shownProblems);
+  const repeatsAlert = (p: Message<"Problem">, i: number) =>
+    p.kind === "alert" && problems.slice(0, i).some((q) => q.name === p.name);
+  const shown = problems.filter((p, i) => !repeatsAlert(p, i)).slice(0, shownProblems);
+  const rest = problems.filter((p) => !shown.includes(p));
   return (
     <>
-      <Problems problems={problems.slice(0, shownProblems)} fixesFor={fixesFor} />
+      <Problems problems={shown} fixesFor={fixesFor} />
       {rest.length > 0 && (
         <details>
           <Text component="summary" mt={6}>

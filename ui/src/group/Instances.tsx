@@ -37,7 +37,7 @@ export function Instances({ group, policy }: { group: Message<"Group">; policy: 
             cell: (r) => (
               <>
                 <Text fw={600}>{r.id}</Text>
-                {r.reason && r.health !== "healthy" && !inBanner(r) && (
+                {r.reason && r.health !== "healthy" && !r.stopped && !inBanner(r) && (
                   <Text style={{ overflowWrap: "anywhere" }}>
                     <Reason text={r.reason} />
                   </Text>

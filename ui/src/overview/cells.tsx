@@ -7,10 +7,15 @@ import { diagnosisOf } from "../status";
 
 type Props = { group: Message<"GroupSummary"> };
 
+/** Explains a status or score for which the server reports no problem. */
+function withoutProblem({ instances = 0, serving = 0, score }: Message<"GroupSummary">) {
+  if (serving < instances) return `${instances - serving} not started`;
+  return (score?.percent ?? 0) >= 1 && signalName(score?.why?.[0]?.signal);
+}
+
 /** A group's most severe problem, its first next step, and the state of its rollout. */
 export function Cause({ group }: Props) {
   const { severity, problems: [problem] = [], next_steps: [step] = [], rollout } = diagnosisOf(group);
-  const top = group.score?.why?.[0];
   return (
     <div style={{ overflowWrap: "anywhere" }}>
       {problem ? (
@@ -18,7 +23,7 @@ export function Cause({ group }: Props) {
           <Reason text={problem.headline} />
         </Text>
       ) : (
-        top && (group.score?.percent ?? 0) >= 1 && <Text title={top.reason}>{signalName(top.signal)}</Text>
+        <span title={group.score?.why?.[0]?.reason}>{withoutProblem(group)}</span>
       )}
       {step && (
         <Text>

@@ -1,4 +1,4 @@
-import { Checkbox } from "@mantine/core";
+import { Checkbox, Text } from "@mantine/core";
 import { useState } from "react";
 import type { Message } from "../api/client";
 import { useOperations } from "../api/queries";
@@ -35,8 +35,12 @@ export function OperationTable({ operations = [], empty }: { operations?: Messag
             value: (op) => `${operationName(op)} ${op.rollout?.artifact ?? ""}`,
             cell: (op) => (
               <>
-                <OperationLink operation={op} />{" "}
-                <span style={{ overflowWrap: "anywhere" }}>{op.rollout?.artifact}</span>
+                <OperationLink operation={op} />
+                {op.rollout?.artifact && (
+                  <Text size="xs" c="dimmed" style={{ overflowWrap: "anywhere" }}>
+                    {op.rollout.artifact}
+                  </Text>
+                )}
               </>
             ),
           },
