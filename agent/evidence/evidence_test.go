@@ -52,7 +52,7 @@ func TestLeakReasonHasNumbersAndUnits(t *testing.T) {
 		return []collect.Sample{memory((30 + 3*math.Max(0, float64(t-15))) * mib)}
 	})
 	e := got["memory.data.forecast"]
-	want := "memory data 117 MiB of 128 MiB, +3 MiB/s for 28 s: limit in 4 s (4 s..4 s)"
+	want := "memory data 117 MiB of 128 MiB, +3 MiB/s for 28 s: at this rate, limit in about 4 s"
 	if e.Reason != want {
 		t.Errorf("reason %q, want %q", e.Reason, want)
 	}

@@ -145,7 +145,7 @@ func TestEveryRecordTypeRoundTripsThroughProtobuf(t *testing.T) {
 	t.Run("Environment", roundTripTest[forestall.Environment](&forestallpb.Environment{}))
 	t.Run("Node", roundTripTest[forestall.Node](&forestallpb.Node{}, "kept_files", "alive", "connected", "last_report", "risk", "fence_agent", "fence_error", "power", "power_detail", "watchdog", "watchdog_detail", "route_faults", "shutting_down", "used_slots", "usage"))
 	t.Run("GroupSpec", roundTripTest[forestall.GroupSpec](&forestallpb.GroupSpec{}))
-	t.Run("Group", roundTripTest[forestall.Group](&forestallpb.Group{}, "load", "kept_files", "data_warning", "unencrypted", "resources", "scores", "route_faults", "offered_by", "state", "unchecked", "lost_weights", "near", "unit", "protection", "config_status", "stale", "reads", "instances", "serving", "fault", "tolerance", "lease",
+	t.Run("Group", roundTripTest[forestall.Group](&forestallpb.Group{}, "diagnosis", "load", "kept_files", "data_warning", "unencrypted", "resources", "scores", "route_faults", "offered_by", "state", "unchecked", "lost_weights", "near", "unit", "protection", "config_status", "stale", "reads", "instances", "serving", "fault", "tolerance", "lease",
 		"recovery.found.resource.state", "recovery.found.resource.replication", "recovery.found.resource.backup", "recovery.found.resource.config_status", "recovery.found.resource.config"))
 	t.Run("Resource", roundTripTest[forestall.Resource](&forestallpb.Resource{}, "state", "replication", "backup", "config_status", "config"))
 	t.Run("Operation", roundTripTest[forestall.Operation](&forestallpb.Operation{}))
@@ -153,7 +153,7 @@ func TestEveryRecordTypeRoundTripsThroughProtobuf(t *testing.T) {
 	t.Run("Snapshot", roundTripTest[forestall.Snapshot](&forestallpb.Snapshot{}))
 	t.Run("Finding", roundTripTest[forestall.Finding](&forestallpb.Finding{}))
 	t.Run("Hold", roundTripTest[forestall.Hold](&forestallpb.Hold{}))
-	t.Run("Alert", roundTripTest[forestall.Alert](&forestallpb.Alert{}))
+	t.Run("Alert", roundTripTest[forestall.Alert](&forestallpb.Alert{}, "current"))
 	t.Run("Model", roundTripTest[forestall.Model](&forestallpb.Model{}, "tally", "lacks", "acting"))
 	t.Run("Tally", roundTripTest[forestall.Tally](&forestallpb.Tally{}))
 	t.Run("Alarm", roundTripTest[forestall.Alarm](&forestallpb.Alarm{}))

@@ -13107,7 +13107,7 @@ type Diagnosis struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Clients       string                 `protobuf:"bytes,1,opt,name=clients,proto3" json:"clients,omitempty"`
 	Problems      []*Problem             `protobuf:"bytes,2,rep,name=problems,proto3" json:"problems,omitempty"`                    // the most severe first; empty if nothing is wrong
-	Response      string                 `protobuf:"bytes,3,opt,name=response,proto3" json:"response,omitempty"`                    // empty if nothing is wrong and no operation runs
+	Response      string                 `protobuf:"bytes,3,opt,name=response,proto3" json:"response,omitempty"`                    // empty if no operation runs, and none is called for
 	NextSteps     []*NextStep            `protobuf:"bytes,4,rep,name=next_steps,json=nextSteps,proto3" json:"next_steps,omitempty"` // the step that ends an outage comes first
 	Severity      string                 `protobuf:"bytes,5,opt,name=severity,proto3" json:"severity,omitempty"`                    // critical if clients are not served, warning, info, or empty if nothing is wrong
 	Traffic       *ClientTraffic         `protobuf:"bytes,6,opt,name=traffic,proto3" json:"traffic,omitempty"`                      // absent if no router has seen requests recently

@@ -105,8 +105,8 @@ func TestExplainLeadsWithRouteFaultWhenNoOperationRuns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := troubledShop(t)
 		s.Advance("op-9", "done", "")
-		const want = "shop-east-1 is Degraded: 3 of 5 scores over 40\nshop is Degraded, but node node-1 cannot serve its route: listen tcp 127.0.0.1:7000: address already in use\n"
-		if r := runCLI(t.Context(), s, admin, "", false, "explain", "shop"); !strings.HasPrefix(r.out, want) {
+		const want = "\n\nshop is Degraded, but node node-1 cannot serve its route: listen tcp 127.0.0.1:7000: address already in use\n"
+		if r := runCLI(t.Context(), s, admin, "", false, "explain", "shop"); !strings.Contains(r.out, want) || !strings.HasPrefix(r.out, "cause  shop-east-1") {
 			t.Errorf("got %s", r.out)
 		}
 	})

@@ -60,7 +60,7 @@ func TestForecastAndBacktestReadCommonExports(t *testing.T) {
 			hourly(",", func(at time.Time, used float64) string { return fmt.Sprintf(`[%d,"%f"]`, at.Unix(), 1e9*(100-used)) }) + "]}]}}",
 	})
 	for _, input := range []string{"percent.csv", "grafana.csv", "free.csv", "free.csv --limit disk_free=0", "free.csv --limit disk_free=100GiB", "hosts.csv --limit *=1000", "query.json"} {
-		expectOutput(t, "forecast --data "+input, 0, `2026-03-(19|2[0-3]) ..:.. UTC \(in (8|9|1[012])d\).*1 running out`)
+		expectOutput(t, "forecast --data "+input, 0, `around 2026-03-(19|2[0-3]) \(in (8|9|1[012])d\).*1 running out`)
 		expectOutput(t, "backtest --timeline --out scores --data "+input, 0, ` alert `)
 	}
 	expectOutput(t, "forecast --data hosts.csv", 1, `^Nothing was forecast.*Not forecast \(2 series\).*--limit.*web on hosts.*db on hosts`)

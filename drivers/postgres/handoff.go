@@ -24,9 +24,9 @@ import (
 const (
 	handoffOffer    = 30 * time.Second // how long the fenced primary's agent listens
 	handoffDial     = time.Second
-	handoffTransfer = 5 * time.Second
-	handoffMaxBytes = 256 << 20 // bounds the replay that the handoff adds to a failover
-	handoffClients  = 32        // concurrent connections
+	handoffTransfer = 5 * time.Second // after this, the failover proceeds without the unsent WAL
+	handoffMaxBytes = 256 << 20       // bounds the replay that the handoff adds to a failover
+	handoffClients  = 32              // concurrent connections
 )
 
 // handoffRequest is a standby's request for the fenced primary's remaining WAL. It is encoded

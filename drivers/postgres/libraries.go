@@ -86,6 +86,7 @@ type comparison struct {
 	at               time.Time
 }
 
+// compareEvery is how often a standby compares its collations, locales and extensions with the primary's.
 const compareEvery = time.Minute
 
 // compareLibraries updates the mismatch that Monitor reports for a standby. The last result

@@ -25,6 +25,18 @@ func Gist(message string) string {
 	return text
 }
 
+// Lead returns the part of a message before the one that it wraps.
+func Lead(message string) string {
+	lead, _, _ := strings.Cut(Gist(message), ": ")
+	return lead
+}
+
+// Wrapped returns the gist of the message that another one wraps.
+func Wrapped(message string) string {
+	_, wrapped, _ := strings.Cut(message, ": ")
+	return Gist(wrapped)
+}
+
 // Exit returns how a process ended according to a driver's message, such as "exited with status 1", or "".
 func Exit(message string) string {
 	message = forestall.HideOutput(message)

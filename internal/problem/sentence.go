@@ -34,9 +34,9 @@ func (p Problem) Sentence(now time.Time) string {
 	case HostOff:
 		return fmt.Sprintf("host %s, which runs %s, is powered off", p.Node, p.Subject)
 	case NotReporting:
-		return fmt.Sprintf("the agent on %s does not report the state of %s", p.Node, p.Subject)
+		return fmt.Sprintf("host %s does not report, so the state of %s is unknown", p.Node, p.Subject)
 	case SameFault:
-		return fmt.Sprintf("all %.0f instances fail in the same way, which points to a dependency or the release", p.Value)
+		return "every instance fails in the same way, which points to a dependency or the release"
 	case DependencyDown:
 		return fmt.Sprintf("%s, on which it depends, is down", p.Subject)
 	case OperationFailed:
@@ -140,7 +140,7 @@ func (p Problem) Advice() string {
 	case HostLost, HostOff:
 		return "bring " + p.Node + " back"
 	case NotReporting:
-		return "check the agent on " + p.Node
+		return "check that " + p.Node + " and its agent run"
 	case Isolated:
 		return "check the network and firewall of " + p.Node
 	case Unreachable:
@@ -171,11 +171,6 @@ var advice = map[Cause]string{
 	ByLoad:     "check its log, its load, its connection limit and its dependencies",
 	ByExpiry:   "renew the certificate; forestall forecast names it",
 	ByRequest:  "wait for that request, end it, or add workers to a service",
-}
-
-// WithAdvice is Sentence followed by Advice.
-func (p Problem) WithAdvice(now time.Time) string {
-	return p.Sentence(now) + prefixed("; ", p.Advice())
 }
 
 // Noun names a kind of operation for use after an article.

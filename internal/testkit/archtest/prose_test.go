@@ -35,6 +35,7 @@ var readsProse = map[string]string{
 	"cmd/forestall/internal/apply/wait.go": "a driver's error names its field; this only ends the command's wait",
 	"cmd/forestall/internal/cli/errors.go": "selects a hint",
 	"internal/install/diagnose/local.go":   "shows an error in two columns",
+	"internal/problem/message.go":          "shortens a driver's message for a headline",
 	"internal/spec/conf/file.go":           "recognizes the decoder's own error for an unknown key",
 	"internal/spec/conf/values.go":         "selects a hint",
 	"internal/analysis/simulator/world.go": "counts rejections for its coverage report",

@@ -17,6 +17,8 @@ const (
 
 	// relapseAbove is the recently lost share, in percent, above which GroupDown does not end.
 	relapseAbove = 20
+	// namedTroubles is how many instances an alert describes.
+	namedTroubles = 3
 )
 
 // healthAlerts returns GroupDown or the lesser troubles of g's active instances, and the probes that cannot run.
@@ -29,6 +31,7 @@ func (in ruleInput) healthAlerts(g forestall.Group) (out []forestall.Alert) {
 		out = append(out, forestall.Alert{Name: name, Severity: severity, Group: g.Spec.ID, Summary: summary})
 	}
 	var troubles, blind []string
+	var advice string                   // for the first trouble that has any
 	served, began := false, time.Time{} // began is set if a further delay would make the alert late
 	for _, r := range in.state.ResourcesOf(g.Spec.ID) {
 		if _, held := in.state.HoldAt(in.now, forestall.Maintenance, g.Spec.ID, r.ID); held || in.justRestarting(g, r.ID) || in.stoppedOnPurpose(g, &r) {
@@ -48,7 +51,7 @@ func (in ruleInput) healthAlerts(g forestall.Group) (out []forestall.Alert) {
 				began = seen.Service.Since
 			}
 			if served = served || serves; why.Kind != "" {
-				troubles = append(troubles, why.WithAdvice(in.now))
+				troubles, advice = append(troubles, why.Sentence(in.now)), cmp.Or(advice, why.Advice())
 			}
 		}
 	}
@@ -58,12 +61,18 @@ func (in ruleInput) healthAlerts(g forestall.Group) (out []forestall.Alert) {
 	if r, since := in.repairedLate(g); r != "" {
 		served, began, troubles = false, since, append(troubles, string(r)+" failed, and has just been replaced")
 	}
+	if more := len(troubles) - namedTroubles; more > 0 {
+		troubles = append(troubles[:namedTroubles], fmt.Sprintf("other instances with a fault: %d", more))
+	}
+	if advice != "" {
+		advice = "; " + advice
+	}
 	switch why := strings.Join(troubles, "; "); {
 	case served && why != "":
-		add(instanceUnhealthy, "warning", why)
+		add(instanceUnhealthy, "warning", why+advice)
 	case served, in.beingRestored(g) && !in.isFiring(GroupDown, g):
 	case why != "" || withoutInstance(g) != "":
-		add(GroupDown, "critical", fmt.Sprintf("%s is down: %s%s", g.Spec.ID, cmp.Or(why, withoutInstance(g)), in.nextStep(g)))
+		add(GroupDown, "critical", fmt.Sprintf("%s is down: %s%s", g.Spec.ID, cmp.Or(why, withoutInstance(g)), cmp.Or(in.nextStep(g), advice)))
 		out[len(out)-1].Since = began
 	}
 	return out

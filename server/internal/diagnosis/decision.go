@@ -16,6 +16,7 @@ func CauseOf(d *forestall.Decision) (cause problem.Problem, ok bool) {
 	if json.Unmarshal(d.Snapshot, &then) != nil { // unlike DecodeSnapshot, this accepts other planner versions
 		return cause, false
 	}
+	policy := then.Spec.WithDefaults().Policy
 	for _, m := range then.Members {
 		if m.ID != d.Source || m.Seen == nil {
 			continue
@@ -23,10 +24,10 @@ func CauseOf(d *forestall.Decision) (cause problem.Problem, ok bool) {
 		if fault, ok := FaultOf(&m.Resource, m.Seen, d.At); ok {
 			return fault, true
 		}
-		if s := m.Score; s != nil && d.Predictive && d.ForGroup == "" && m.Health == forestall.HealthDegraded {
+		if s := m.Score; s != nil && d.ForGroup == "" && m.IsActive() && s.Permille >= 10*policy.PreProvision {
 			return problem.Problem{
-				Kind: problem.Forecast, Subject: string(m.ID), Node: string(m.Node), Since: m.HealthSince, Note: problem.Gist(s.Why), Detail: s.Why,
-				Probability: float64(s.Permille) / 1000, Within: cmp.Or(s.LongHorizon, then.Spec.WithDefaults().Policy.Horizon).D(),
+				Kind: problem.Forecast, Subject: string(m.ID), Node: string(m.Node), Note: problem.Gist(s.Why), Detail: s.Why,
+				Probability: float64(s.Permille) / 1000, Within: cmp.Or(s.LongHorizon, policy.Horizon).D(),
 			}, true
 		}
 	}

@@ -57,6 +57,7 @@ type group struct {
 	faults          []problem.Problem // of active instances, or else of the last one; those that do not serve come first
 	shared          *problem.Problem  // the likely cause of all faults, if that is outside the instances
 	failure         *problem.Problem  // of the last attempt to start an instance, if there has been no success since
+	retried         bool              // the planner made that attempt
 	risks           []problem.Problem
 }
 

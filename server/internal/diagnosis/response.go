@@ -3,7 +3,9 @@ package diagnosis
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/internal/problem"
@@ -53,21 +55,29 @@ func (k *group) response() string {
 		return "nothing, because of a " + blocker.Value
 	case k.policy.Autonomy == forestall.Observe:
 		return "nothing, because its autonomy is observe"
+	case k.retries():
+		return "it keeps trying to start an instance, with growing delays"
 	case blocker != nil && blocker.Name == "retry":
 		return "it will try again (" + blocker.Value + ")"
 	case k.shared != nil:
 		return "nothing, because a restart or a move would not help"
-	case blocker != nil:
+	case blocker != nil && (len(k.faults) == 0 || !d.Predictive):
 		return fmt.Sprintf("it cannot act: %s (guard %s)", blocker.Value, blocker.Name)
 	}
 	return k.waiting()
+}
+
+// retries reports whether the planner is between two attempts to start an instance. While a group is down, those are
+// at most 30 s apart.
+func (k *group) retries() bool {
+	return k.failure != nil && k.retried && k.Now.Sub(k.failure.Since) < time.Minute && problem.Recommended(&k.Decision) == ""
 }
 
 func (k *group) afterRollback() string {
 	if _, undone := k.rolledBack(); undone {
 		return "it has returned to the previous release, and will not try this one again"
 	}
-	return "nothing; no operation is due"
+	return ""
 }
 
 // waiting explains a decision that proposes no operation.
@@ -87,7 +97,9 @@ func (k *group) waiting() string {
 		return "nothing, because it has no standby and cannot start one"
 	}
 	if len(k.faults) == 0 && len(k.risks) > 0 {
-		return fmt.Sprintf("it watches the score, and moves the group if that reaches %d and a standby is ready", k.policy.Activate)
+		acts := map[forestall.Autonomy]string{forestall.Auto: "moves the group", forestall.Approve: "proposes a move"}
+		return fmt.Sprintf("it watches the Failure Score; at %d it %s, if a standby is ready", k.policy.Activate,
+			cmp.Or(acts[cmp.Or(k.policy.AutonomyFor[forestall.Switchover], k.policy.Autonomy)], "only recommends a move"))
 	}
 	for _, f := range k.faults {
 		if r, _ := k.State.Resource(forestall.ResourceID(f.Subject)); r.Health == forestall.HealthFailed {
@@ -97,7 +109,7 @@ func (k *group) waiting() string {
 	if len(k.faults) == 0 || !repairable(k.faults[0]) {
 		return "it only reports this, because a restart or a move is not known to help"
 	}
-	return "it waits to see whether the fault outlasts the tolerance of " + problem.Span(k.Spec.Tolerance())
+	return "it does not count the instance as failed yet, and waits for more evidence"
 }
 
 // progress describes the running operation.
@@ -107,9 +119,9 @@ func (k *group) progress() string {
 	case op.State == forestall.Undoing:
 		return "it is rolling back " + Describe(op)
 	case op.Kind == forestall.Rollout && k.awaitsOperator():
-		return fmt.Sprintf("it has paused %s at %s of the traffic, and waits for approval", Describe(op), problem.Percent(k.releaseShare()))
+		return fmt.Sprintf("it has paused %s at %s of the traffic, and waits for approval", Describe(op), problem.Percent(releaseShare(op, op.Weight)))
 	case op.Kind == forestall.Rollout:
-		return fmt.Sprintf("it is running %s, which has %s of the traffic", Describe(op), problem.Percent(k.releaseShare()))
+		return fmt.Sprintf("it is running %s, which has %s of the traffic", Describe(op), problem.Percent(releaseShare(op, op.Weight)))
 	}
 	text := fmt.Sprintf("it is running %s: step %s, for %s", Describe(op), op.Step, problem.Span(max(0, k.Now.Sub(operation.StepStart(op)))))
 	if waits := problem.Gist(k.Evidence.Waiting(op.ID)); waits != "" {
@@ -129,6 +141,9 @@ func Describe(op forestall.Operation) string {
 	where := cmp.Or(string(op.Node), string(op.Environment))
 	switch op.Kind {
 	case forestall.PreProvision:
+		if slices.ContainsFunc(op.Steps, func(s forestall.StepRecord) bool { return s.Name == "rejoin" }) {
+			return "the rejoin of " + string(op.Destination) + " as a standby"
+		}
 		return "the start of " + cmp.Or(string(op.Destination), "an instance") + prefixed(" on ", where)
 	case forestall.Rollout:
 		return "the rollout" + prefixed(" of ", release(op))

@@ -41,13 +41,13 @@ func (k *group) nextSteps() []*step {
 		all = append(all, &step{Text: "check what runs, and accept it to resume automation", Command: "forestall group accept " + string(k.id)})
 	case k.failure != nil:
 		all = append(all, k.readLog("fix what keeps it from starting; its log should show that", k.failure.Subject))
-		if k.op.ID == "" && k.Decision.Autonomy != forestall.Auto {
+		if k.op.ID == "" && !k.retries() {
 			all = append(all, k.repairs()...)
 		}
 	case k.op.ID != "" && k.op.Kind != forestall.Drill && k.op.Kind != forestall.Rollout:
 		if k.Now.Sub(operation.StepStart(k.op)) > k.Spec.Tolerance()+slowStep && k.down() {
 			text := "see why the " + problem.Noun(k.op.Kind) + " is waiting"
-			all = append(all, &step{Text: text, Command: "forestall operation describe " + string(k.op.ID), Action: "describe", Subject: string(k.op.ID)})
+			all = append(all, describeOperation(text, k.op.ID))
 		}
 	case k.shared != nil && k.shared.Kind == problem.DependencyDown:
 		id := k.shared.Subject
@@ -66,11 +66,16 @@ func (k *group) nextSteps() []*step {
 }
 
 func (k *group) approve() *step {
-	s := &step{Text: "approve the " + problem.Noun(k.op.Kind), Command: "forestall operation approve " + string(k.op.ID), Action: "approve", Subject: string(k.op.ID)}
+	id := string(k.op.ID)
+	s := &step{Text: "approve the " + problem.Noun(k.op.Kind), Command: "forestall operation approve " + id, Action: "approve", Subject: id}
 	if k.op.Kind == forestall.Rollout && k.op.State == forestall.Running {
 		s.Text = "continue the rollout, or end it with forestall rollout abort " + string(k.id)
 	}
 	return s
+}
+
+func describeOperation(text string, id forestall.OperationID) *step {
+	return &step{Text: text, Command: "forestall operation describe " + string(id), Action: "describe", Subject: string(id)}
 }
 
 func (k *group) readLog(text, resource string) *step {
@@ -99,43 +104,56 @@ func (k *group) repairs() (all []*step) {
 	if !source.IsActive() {
 		source = forestall.Resource{}
 	}
-	recommended, moveHelps := problem.Recommended(&k.Decision), k.View.Seen[source.ID].Service.MoveHelps
-	var veto *forestall.Guard
-	if repairable(fault) || moveHelps {
-		for _, kind := range k.candidates(fault, &source, recommended) {
-			d := k.try(kind, source.ID)
-			if blocked := scheduler.Binding(d); blocked == nil && k.ready(&d) {
-				all = append(all, k.start(kind, &d))
-			} else if kind == forestall.Failover && blocked != nil && slices.Contains(needOperator, blocked.Name) {
-				veto = blocked
-			}
+	recommended, tried := problem.Recommended(&k.Decision), []forestall.OperationKind(nil)
+	if repairable(fault) || k.View.Seen[source.ID].Service.MoveHelps {
+		tried = k.candidates(fault, &source, recommended)
+	}
+	var risky *step // a failover that needs an operator's decision about the data or the old primary
+	for _, kind := range tried {
+		if d, ok := k.try(scheduler.Request{Kind: kind, Source: source.ID}); ok {
+			all = append(all, k.start(kind, &d))
+		} else if kind == forestall.Failover {
+			risky = k.riskyFailover(&d)
 		}
 	}
-	if recommended != "" && !slices.ContainsFunc(all, func(s *step) bool { return s.GetAction() == string(recommended) }) {
+	switch {
+	case recommended == forestall.Failover && risky != nil: // its loss is the one that the spec has chosen
+		all, risky = append(all, risky), nil
+	case recommended != "" && !slices.Contains(tried, recommended):
 		all = append(all, k.recommendation())
 	}
 	if advice := fault.Advice(); advice != "" {
 		all = append(all, &step{Text: advice})
-	} else if len(all) == 0 && veto == nil && fault.Kind != problem.Recovering {
+	} else if len(all) == 0 && fault.Kind != problem.Recovering {
 		all = append(all, k.readLog("find the cause in the log", fault.Subject))
 	}
-	blocker := k.blocker()
-	switch {
-	case veto != nil: // the planner's remedy names the command, whereas the request's refers to it
-		if blocker != nil && blocker.Name == veto.Name {
-			veto = blocker
-		}
-		all = append(all, k.unblock(veto))
+	switch blocker := k.blocker(); {
 	case blocker != nil && blocker.Name == "hold":
 		all = slices.Insert(all, min(1, len(all)), k.unblock(blocker))
-	case blocker != nil && blocker.Name != "retry" && blocker.Name != "still-failing" && len(all) < 2:
+	case risky != nil:
+		all = append(all, risky)
+	case blocker != nil && blocker.Name != "retry" && blocker.Name != "still-failing" && len(all) < 2 && !k.Decision.Predictive:
 		all = append(all, k.unblock(blocker))
 	}
 	return all
 }
 
-// needOperator lists the guards that only an operator's decision about the data or the old primary can pass.
-var needOperator = []string{"acknowledged-writes", "lease-proof", "writer-policy"}
+// riskyFailover returns the step with which an operator can force the failover that d has refused, or nil.
+func (k *group) riskyFailover(d *forestall.Decision) *step {
+	switch veto := scheduler.Binding(*d); {
+	case veto == nil:
+	case veto.Name == "lease-proof", veto.Name == "writer-policy":
+		return k.unblock(veto)
+	case veto.Name == "acknowledged-writes":
+		if forced, ok := k.try(scheduler.Request{Kind: forestall.Failover, Source: d.Source, AcceptDataLoss: true}); ok {
+			return &step{
+				Text:    fmt.Sprintf("fail over to %s, which can lose acknowledged writes: %s", forced.Destination, veto.Value),
+				Command: problem.StartCommand(forestall.Failover, k.id) + " --accept-data-loss", Action: string(forestall.Failover), Subject: string(d.Source),
+			}
+		}
+	}
+	return nil
+}
 
 // candidates returns the kinds of operation that could end a fault, the best first.
 func (k *group) candidates(fault problem.Problem, source *forestall.Resource, recommended forestall.OperationKind) []forestall.OperationKind {
@@ -153,15 +171,13 @@ func (k *group) candidates(fault problem.Problem, source *forestall.Resource, re
 	return kinds
 }
 
-// try returns the planner's decision on an operator's request.
-func (k *group) try(kind forestall.OperationKind, source forestall.ResourceID) forestall.Decision {
-	request := scheduler.Request{By: "an operator", Reason: "diagnosis", Kind: kind, Source: source}
-	return scheduler.Decide(scheduler.NewRequestSnapshot(k.State, k.View, k.Group, k.Now, request))
-}
-
-// ready reports whether the destination of d is ready. An operator may override that, but should not be told to.
-func (*group) ready(d *forestall.Decision) bool {
-	return !slices.ContainsFunc(d.Guards, func(g forestall.Guard) bool { return g.Name == "destination-ready" && !g.OK })
+// try returns the planner's decision on an operator's request, and whether it would be accepted. An operator may
+// override that the destination is not ready, but is not told to.
+func (k *group) try(request scheduler.Request) (d forestall.Decision, ok bool) {
+	request.By, request.Reason = "an operator", "diagnosis"
+	d = scheduler.Decide(scheduler.NewRequestSnapshot(k.State, k.View, k.Group, k.Now, request))
+	unready := slices.ContainsFunc(d.Guards, func(g forestall.Guard) bool { return g.Name == "destination-ready" && !g.OK })
+	return d, scheduler.Binding(d) == nil && !unready
 }
 
 // start returns the step that starts the operation which d has accepted.
@@ -169,7 +185,9 @@ func (k *group) start(kind forestall.OperationKind, d *forestall.Decision) *step
 	s := &step{Command: problem.StartCommand(kind, k.id), Action: string(kind), Subject: string(d.Source)}
 	switch to := cmp.Or(string(d.Destination), string(d.Node)); kind {
 	case forestall.Failover:
-		s.Text = "fail over to " + to
+		if s.Text = "fail over to " + to; k.Spec.Capabilities().HoldsData { // otherwise the request would need --accept-data-loss
+			s.Text += ", which has every acknowledged write"
+		}
 	case forestall.Switchover:
 		s.Text = "switch over to " + to
 	default:
@@ -223,7 +241,7 @@ func (k *group) preventions() (all []*step) {
 	default:
 		for _, kind := range []forestall.OperationKind{forestall.Switchover, forestall.RollingRestart} {
 			inMemory := !strings.Contains(risk.Name, "disk") && !strings.Contains(risk.Name, "inodes") && !strings.HasPrefix(risk.Name, "host.")
-			if d := k.try(kind, source); scheduler.Binding(d) == nil && k.ready(&d) && (kind == forestall.Switchover || inMemory && risk.When != nil) {
+			if d, ok := k.try(scheduler.Request{Kind: kind, Source: source}); ok && (kind == forestall.Switchover || inMemory && risk.When != nil) {
 				all = append(all, k.start(kind, &d))
 				break
 			}
@@ -239,7 +257,9 @@ func (k *group) preventions() (all []*step) {
 }
 
 func (k *group) standbyReady() bool {
-	return slices.ContainsFunc(k.resources, func(r forestall.Resource) bool { return r.Role == forestall.RoleStandby && k.View.Seen[r.ID].Ready })
+	return slices.ContainsFunc(k.resources, func(r forestall.Resource) bool {
+		return r.Role == forestall.RoleStandby && k.View.Seen[r.ID].Ready
+	})
 }
 
 // housekeeping returns the steps for a group whose active instances have neither a fault nor a risk.
@@ -255,7 +275,7 @@ func (k *group) housekeeping() (all []*step) {
 	switch blocker := k.blocker(); {
 	case !lacksStandby:
 	case problem.Recommended(&k.Decision) != "":
-		all = append(all, k.recommendation())
+		all = slices.Insert(all, 0, k.recommendation())
 	case blocker != nil && blocker.Name != "retry":
 		all = append(all, k.unblock(blocker))
 	}
@@ -263,8 +283,7 @@ func (k *group) housekeeping() (all []*step) {
 		all = append(all, &step{Text: "to commit without a standby, at the risk of losing writes, change sync_policy in the spec", Guard: "synchrony"})
 	}
 	if _, undone := k.rolledBack(); undone && len(all) == 0 {
-		id := string(k.State.LatestRollout(k.id).ID)
-		all = append(all, &step{Text: "fix the release, and roll it out again", Command: "forestall operation describe " + id, Action: "describe", Subject: id})
+		all = append(all, describeOperation("fix the release, and roll it out again; the operation shows its checks", k.State.LatestRollout(k.id).ID))
 	}
 	return all
 }

@@ -2,7 +2,6 @@ package facts
 
 import (
 	"cmp"
-	"strings"
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
@@ -58,8 +57,7 @@ func faultAs(kind problem.Kind, r *forestall.Resource, seen *Observation) proble
 			p.Note = "its disk is full"
 		}
 	case problem.ProbeFails:
-		_, result, _ := strings.Cut(seen.FailureWhy, ": ") // it begins with the probe and the node
-		p.Name, p.Failure, p.Status, p.Note = seen.FailingProbe, seen.Failure, seen.FailureStatus, problem.Gist(result)
+		p.Name, p.Failure, p.Status, p.Note = seen.FailingProbe, seen.Failure, seen.FailureStatus, problem.Wrapped(seen.FailureWhy)
 	case problem.LosesWork:
 		p.Since, p.Share, p.Cause = cmp.Or(seen.Service.Since, p.Since), float64(seen.Service.Lost)/100, seen.Service.Cause
 	case problem.Failed:

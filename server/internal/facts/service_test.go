@@ -23,7 +23,7 @@ func TestSlowRequestIsAnOutageOnlyIfItLastsOrClientsGiveUp(t *testing.T) {
 		seen := &Observation{At: now, Running: "yes", FailingFrom: []forestall.NodeID{"n1"}, SilentSince: c.loss.Since, Service: c.loss}
 		seen.Busy, seen.BusyFor = true, forestall.Duration(30*time.Second)
 		if serves, why := Serves(&forestall.Resource{Role: forestall.RoleServing}, seen, now); serves != c.serves {
-			t.Errorf("%s: serves: %t (%s)", name, serves, why)
+			t.Errorf("%s: serves: %t (%v)", name, serves, why)
 		}
 	}
 }

@@ -33,7 +33,11 @@ func (m *Monitor) demandAlerts(f *forestallpb.SeriesForecast, now time.Time) []f
 	}
 	left, when := f.GetExpected().AsTime().Sub(now), "is at its capacity"
 	if left > 0 {
-		when = fmt.Sprintf("is %s likely to be overloaded, %s", problem.Percent(f.GetConfidence()), problem.Date(now, forecastwire.TimeLeft(f, now)))
+		when = "may be overloaded "
+		if f.GetConfidence() >= scaling.Clear { // a grade, and not a probability
+			when = "will probably be overloaded "
+		}
+		when += problem.Date(now, forecastwire.TimeLeft(f, now))
 	}
 	a := forestall.Alert{
 		Name: AlertForecast, Severity: "warning", Group: forestall.GroupID(f.GetGroup()), Subject: f.GetGroup() + "/" + f.GetSeries(),

@@ -4,7 +4,9 @@ package incident
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/forestall/forestall/api/convert"
@@ -104,7 +106,7 @@ func (r *record) entriesOf(p period) (all []*forestallpb.IncidentEntry) {
 		}
 	}
 	if omitted := len(all) - maxEntries; omitted > 0 {
-		gap := entry{at: all[maxEntries/2].GetAt().AsTime(), kind: "change", severity: info, text: count(omitted, "further entry is", "further entries are") + " omitted"}
+		gap := entry{at: all[maxEntries/2].GetAt().AsTime(), kind: "change", severity: info, text: fmt.Sprintf("Entries omitted here: %d", omitted)}
 		all = slices.Replace(all, maxEntries/2, maxEntries/2+omitted, gap.message())
 	}
 	return all
@@ -125,8 +127,8 @@ type entry struct {
 
 // message converts e. A timeline is meant to be shared, so it never quotes a workload's output.
 func (e entry) message() *forestallpb.IncidentEntry {
-	m := &forestallpb.IncidentEntry{At: convert.Time(e.at), Kind: e.kind, Severity: e.severity, Text: forestall.HideOutput(e.text), Operation: string(e.operation)}
-	if e.detail != e.text {
+	m := &forestallpb.IncidentEntry{At: convert.Time(e.at), Kind: e.kind, Severity: e.severity, Operation: string(e.operation)}
+	if m.Text = forestall.HideOutput(e.text); !strings.HasSuffix(e.text, e.detail) {
 		m.Detail = forestall.HideOutput(e.detail)
 	}
 	return m

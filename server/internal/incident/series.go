@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/internal/problem"
 	"github.com/forestall/forestall/server/internal/history"
 )
@@ -120,5 +121,6 @@ func (r *record) addScores() {
 			}
 		}
 		r.periods = append(r.periods, raised...)
+		r.atRisk[forestall.ResourceID(id)] = len(raised) > 0 && raised[len(raised)-1].covers(r.Now, 2*history.Step)
 	}
 }

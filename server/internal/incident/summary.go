@@ -1,6 +1,7 @@
 package incident
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -8,6 +9,7 @@ import (
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/problem"
 	"github.com/forestall/forestall/server/internal/history"
 	"github.com/forestall/forestall/server/internal/notice"
 )
@@ -47,9 +49,20 @@ func (r *record) impact(p period) (text string, failed float64) {
 		}
 	}
 	measured := slices.ContainsFunc(r.samples(signal("router.requests")), func(s sample) bool { return s.value > 0 && p.covers(s.to, 5*time.Minute) })
+	var blocked time.Duration
+	for _, b := range r.blocked {
+		if p.covers(b.from, 0) {
+			blocked += cmp.Or(b.to, r.Now).Sub(b.from)
+		}
+	}
+	if blocked > 0 {
+		downtime = "commits were blocked for at least " + problem.Span(blocked) + prefixed("; ", downtime)
+	}
 	switch {
 	case failed > 0:
 		text = "requests: " + failures(failed, worst, coarse)
+	case blocked > 0:
+		return downtime, 0
 	case measured:
 		text = "the routers counted no noticeable share of failed requests"
 	default:

@@ -32,7 +32,7 @@ func (c *Controller) Forecasts(selected func(forestall.GroupID) bool, charts boo
 	defer c.mu.Unlock()
 	for id, t := range c.groups {
 		capacity, _ := t.State().Capacity.Effective()
-		if capacity == 0 || !t.measured(now) || t.Unexplained() || !selected(id) {
+		if capacity == 0 || len(t.supply.routed) == 0 || !t.measured(now) || t.Unexplained() || !selected(id) { // an outage is no overload
 			continue
 		}
 		for _, f := range t.forecasts(capacity, now) {
@@ -48,7 +48,7 @@ func (c *Controller) Forecasts(selected func(forestall.GroupID) bool, charts boo
 }
 
 func (t *group) forecasts(capacity float64, now time.Time) []*forestallpb.SeriesForecast {
-	n, obstacle := max(1, len(t.supply.routed)), t.obstacle()
+	n, obstacle := len(t.supply.routed), t.obstacle()
 	f := t.against(Series, capacity*float64(n), "alert only: "+obstacle, now)
 	if obstacle == "" && f.Plan != nil {
 		f.Plan.Summary, f.Plan.Automatic = fmt.Sprintf("add instances, up to %d", t.supply.most), true

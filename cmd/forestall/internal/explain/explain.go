@@ -38,9 +38,11 @@ func Command(env *cli.Env) *cobra.Command {
 				}
 			}
 			return env.Show(r, func(w io.Writer) {
-				if render.Troubled(current.group.GetGroup()) && current.group.GetGroup().GetDiagnosis() != nil {
-					render.Diagnosis(w, current.group.GetGroup(), *verbose)
-				} else if current.plan != nil {
+				g := current.group.GetGroup()
+				if render.Troubled(g) {
+					render.Diagnosis(w, g, *verbose)
+				}
+				if current.plan != nil && (!render.Troubled(g) || g.GetDiagnosis() == nil) {
 					fact, remedy := current.headline()
 					fmt.Fprintln(w, fact+format.If(remedy != "", "\nto fix: "+remedy))
 					if !*verbose && !current.needsAttention(r) {

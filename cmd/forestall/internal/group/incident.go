@@ -42,7 +42,8 @@ func IncidentCommand(env *cli.Env) *cobra.Command {
 			case err != nil:
 				return err
 			case r.GetIncident() == nil && (*markdown || *at != ""):
-				return fmt.Errorf("incident of %s%s: %w; forestall incident %[1]s lists the known ones", args[0], format.If(*at != "", " at "+*at), forestall.ErrUnknown)
+				when := format.If(*at != "", " at "+*at)
+				return fmt.Errorf("incident of %s%s: %w; forestall incident %[1]s lists the known ones", args[0], when, forestall.ErrUnknown)
 			}
 			return env.Show(r, func(w io.Writer) {
 				if *markdown {

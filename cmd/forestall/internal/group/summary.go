@@ -41,7 +41,7 @@ func (d description) drawSummary(w io.Writer) {
 	switch {
 	case d.verbose:
 		format.Facts(w, append(facts, detailFacts(g)...)...)
-	case diagnosis.GetSeverity() == "":
+	case diagnosis.GetResponse() == "":
 		format.WrappedFacts(w, append(facts, decisionFacts(d.response.GetDecision())...)...)
 	default:
 		format.WrappedFacts(w, facts...)

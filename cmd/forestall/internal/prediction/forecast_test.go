@@ -25,7 +25,7 @@ func TestForecastOutput(t *testing.T) {
 		`^No forecasts yet`: nil,
 		`(?s)^Nothing is forecast to run out.*shop-1 +n2 +files.open +10 %.*steady.*3h\n.*set monitoring.prometheus`: {steady},
 		`Cannot seed the history of host.disk.used of n2: status 401\n$`:                                             {steady, unseeded},
-		`\(host\) +n1 +host.disk.used +75 % +▁▅·█ +2026-03-06 12:00 UTC \(in 5d\) +80 % +- +10d\n`:                   {filling},
+		`\(host\) +n1 +host.disk.used +75 % +▁▅·█ +around 2026-03-06 12:00 UTC \(in 5d\) +80 % +- +10d\n`:            {filling},
 		`\nn1: it grows\n  Affects: db, shop\n  Plan: switch over\n  Move due: 2026-03-05 16:00 UTC \(in 4d\)\n$`:    {filling, steady},
 	} {
 		var out strings.Builder

@@ -3,20 +3,24 @@ package render
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
+	"github.com/forestall/forestall/internal/problem"
 )
 
 // shownProblems is how many problems the brief form lists.
 const shownProblems = 4
 
-// Troubled reports whether the diagnosis of g shows a fault or a risk. Without one, as from an earlier server or a
-// follower, the stored fault decides.
+// Troubled reports whether the diagnosis of g shows an outage, a fault or a risk, and not just an alert or a rollout.
+// Without a diagnosis, as from an earlier server or a follower, the stored fault decides.
 func Troubled(g *forestallpb.Group) bool {
-	severity := g.GetDiagnosis().GetSeverity()
-	return severity == "critical" || severity == "warning" || g.GetDiagnosis() == nil && g.GetFault() != ""
+	d := g.GetDiagnosis()
+	return d == nil && g.GetFault() != "" || d.GetSeverity() == "critical" || slices.ContainsFunc(d.GetProblems(), func(p *forestallpb.Problem) bool {
+		return p.GetKind() != string(problem.Alert) && p.GetKind() != string(problem.RolledBack)
+	})
 }
 
 // Diagnosis draws what the clients of g get, why, what Forestall does and what an operator can do, followed by an empty
@@ -28,6 +32,9 @@ func Diagnosis(w io.Writer, g *forestallpb.Group, verbose bool) {
 	}
 	facts := []string{"clients", d.GetClients(), "cause", format.If(d == nil, g.GetFault())}
 	label, outputs := "cause", map[string]bool{}
+	if !Troubled(g) {
+		label = "note"
+	}
 	for i, p := range d.GetProblems() {
 		if i == shownProblems && !verbose {
 			facts = append(facts, "", fmt.Sprintf("and %d more; see --verbose", len(d.GetProblems())-i))

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
@@ -16,7 +17,7 @@ const OperationHeader = "OPERATION KIND GROUP SOURCE DESTINATION STATE STEP AGE 
 // OperationRow returns the cells of o in a list of operations.
 func OperationRow(o *forestallpb.Operation) []string {
 	kind := o.GetKind()
-	if kind == string(forestall.PreProvision) && o.GetSource() == "" { // nothing is copied or replaced
+	if kind == string(forestall.PreProvision) && (o.GetSource() == "" || o.GetStep() == "activate") { // not a standby
 		kind = "start"
 	}
 	return []string{o.GetId(), kind, o.GetGroup(), o.GetSource(), o.GetDestination() + format.If(o.GetSourceNode() != "", "node "+o.GetNode()), o.GetState(), o.GetStep(), format.Age(o.GetCreatedAt()), o.GetRequestedBy()}
@@ -26,7 +27,10 @@ func OperationRow(o *forestallpb.Operation) []string {
 func Operation(w io.Writer, o *forestallpb.Operation) {
 	OperationSummary(w, o)
 	for _, s := range o.GetSteps() {
-		fmt.Fprintln(w, StepLine(s))
+		if s.GetMessage() != "" && s.GetMessage() == o.GetError() { // it stands above
+			s = &forestallpb.StepRecord{Name: s.GetName(), Began: s.GetBegan(), Ended: s.GetEnded()}
+		}
+		fmt.Fprintln(w, strings.TrimRight(StepLine(s), " "))
 	}
 	Checks(w, o)
 }

@@ -133,7 +133,7 @@ func statusCommand(env *cli.Env) *cobra.Command {
 
 func drawRollout(w io.Writer, r *forestallpb.GetOperationResponse, g *forestallpb.Group) {
 	o := r.GetOperation()
-	format.Facts(w, "release", o.GetRollout().GetArtifact(), "steps", strings.Trim(fmt.Sprint(o.GetRollout().GetSteps()), "[]")+" %", "baseline", baselineStatus(o, g),
+	format.Facts(w, "release", o.GetRollout().GetArtifact(), "steps", strings.Trim(fmt.Sprint(o.GetRollout().GetSteps()), "[]")+" % of one instance's traffic", "baseline", baselineStatus(o, g),
 		"clients", g.GetDiagnosis().GetClients(), "rollout", g.GetDiagnosis().GetRollout())
 	render.Operation(w, o)
 	if r.GetWaiting() != "" {

@@ -18,7 +18,7 @@ func TestStatusShowsBaselineHealth(t *testing.T) {
 		"baseline  shop-4-base (removed)\n":                          {},
 	} {
 		var out strings.Builder
-		if drawRollout(&out, r, g, nil); !strings.Contains(out.String(), want) {
+		if drawRollout(&out, r, g); !strings.Contains(out.String(), want) {
 			t.Errorf("%s lacks %s", out.String(), want)
 		}
 	}

@@ -1,0 +1,80 @@
+package diagnosis
+
+import (
+	"time"
+
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/problem"
+	"github.com/forestall/forestall/server/internal/facts"
+)
+
+// activeFault is facts.Serves, which also reports an agent's silence.
+func activeFault(r *forestall.Resource, seen *facts.Observation, now time.Time) (serves bool, fault problem.Problem) {
+	serves, fault = facts.Serves(r, seen, now)
+	if fault.Kind == "" && (seen.Silent || r.Health == forestall.Unknown && !r.Stopped && r.Phase == forestall.Steady) {
+		fault = problem.Problem{Kind: problem.NotReporting, Subject: string(r.ID), Node: string(r.Node)}
+		if r.Health == forestall.Unknown {
+			fault.Since = r.HealthSince
+		}
+	}
+	return serves, fault
+}
+
+// Risk returns the forecast for r if its Failure Score calls for a standby, or has done so and is not yet clear.
+func Risk(evidence Evidence, r *forestall.Resource, policy forestall.Policy, now time.Time) (p problem.Problem, ok bool) {
+	score, ok := evidence.Score(r.ID, now)
+	threshold := policy.PreProvision
+	if r.Health == forestall.HealthDegraded {
+		threshold = policy.Clear
+	}
+	if !ok || score.Stale || len(score.Why) == 0 || score.Percent < float64(threshold) {
+		return p, false
+	}
+	top := score.Why[0]
+	p = problem.Problem{
+		Kind: problem.Forecast, Subject: string(r.ID), Node: string(r.Node), Name: top.Signal, Probability: score.Percent / 100, Within: score.Horizon.D(),
+		Note: problem.Gist(top.Reason), Detail: top.Reason,
+	}
+	if r.Health == forestall.HealthDegraded {
+		p.Since = r.HealthSince
+	}
+	for _, e := range evidence.Evidence(r.ID) {
+		if e.Signal == top.Signal && e.ToLimit != nil {
+			p.Value, p.Limit, p.Unit, p.When = e.Measure, e.Limit, e.Unit, e.ToLimit
+		}
+	}
+	return p, true
+}
+
+// FaultOf returns the current fault of any resource. ok is false if it has none.
+func FaultOf(r *forestall.Resource, seen *facts.Observation, now time.Time) (fault problem.Problem, ok bool) {
+	is := facts.ConditionOf(r, false, seen, now)
+	switch {
+	case r.Stopped, r.Phase == forestall.Retiring:
+	case r.IsActive():
+		_, fault = activeFault(r, seen, now)
+	case r.Role != forestall.RoleStandby:
+	case r.Health == forestall.HealthFailed, is.Silent && r.Claim == "", r.Phase == forestall.Steady && r.Tier == forestall.Hot && is.Failing():
+		fault = facts.FailureOf(r, seen, now)
+	case is.Replication == facts.Stalled:
+		fault = problem.Problem{Kind: problem.NotReady, Subject: string(r.ID), Node: string(r.Node), Note: "it has stopped receiving the primary's log"}
+	case r.Claim == "" && is.Observed && !is.Ready && r.Tier == forestall.Hot && is.Replication == facts.NotReplicating:
+		fault = problem.Problem{Kind: problem.NotReady, Subject: string(r.ID), Node: string(r.Node), Since: seen.ReadyAt, Detail: seen.Why}
+		fault.Note = problem.Gist(seen.Why)
+	}
+	return fault, fault.Kind != ""
+}
+
+// Reason returns why r is unhealthy, with current values. The stored reason has those of the last change of its state.
+func Reason(evidence Evidence, r *forestall.Resource, seen *facts.Observation, policy forestall.Policy, now time.Time) string {
+	if fault, ok := FaultOf(r, seen, now); ok && fault.Kind != problem.Failed {
+		return fault.Headline(now)
+	}
+	if r.Health != forestall.HealthDegraded || r.Phase != forestall.Steady {
+		return r.Reason
+	}
+	if risk, ok := Risk(evidence, r, policy, now); ok {
+		return risk.Headline(now)
+	}
+	return "no fault or risk remains; it counts as healthy again after policy.hold_down"
+}

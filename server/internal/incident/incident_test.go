@@ -1,0 +1,55 @@
+package incident
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/forestall/forestall/server/internal/history"
+)
+
+func minute(n int) time.Time { return time.Date(2027, 1, 4, 16, n, 0, 0, time.UTC) }
+
+func TestPeriodsMergeIntoIncidents(t *testing.T) {
+	got := merge([]period{
+		{minute(0), minute(1), follows}, // the first start
+		{minute(2), minute(11), precedes},
+		{minute(10), minute(12), opens},
+		{minute(13), minute(15), follows},
+		{minute(14), minute(50), precedes}, // a score that stays high prolongs nothing
+		{minute(25), minute(26), follows},  // a planned move
+		{minute(40), time.Time{}, opens},
+		{minute(55), minute(56), opens},
+	})
+	if want := []period{{minute(2), minute(15), opens}, {minute(40), time.Time{}, opens}}; !slices.Equal(got, want) {
+		t.Errorf("got %v", got)
+	}
+}
+
+func TestFailedRequestsAreCountedAtTheFinestResolution(t *testing.T) {
+	var store history.Store
+	add := func(from, to time.Time, failing func(time.Time) bool) {
+		for at := from; at.Before(to); at = at.Add(time.Second) {
+			errors := 0.0
+			if failing(at) {
+				errors = 50
+			}
+			store.RecordTraffic(history.Meta{Group: "shop", Resource: "shop-1", Signal: "router.requests"}, at, 100)
+			store.RecordTraffic(history.Meta{Group: "shop", Resource: "shop-1", Signal: "router.errors"}, at, errors)
+		}
+	}
+	impact := func(now time.Time) string {
+		r := &record{Input: Input{Now: now, History: store.QueryAll("shop", now, time.Hour)}}
+		r.addOutages()
+		text, _ := r.impact(merge(r.periods)[0])
+		return text
+	}
+	add(minute(0), minute(10), func(at time.Time) bool { return at.Minute() == 5 && at.Second() < 10 })
+	if got := impact(minute(10)); got != "requests: about 500 failed (up to 50 % at a time)" {
+		t.Errorf("got %q", got)
+	}
+	add(minute(10), minute(50), func(time.Time) bool { return false })
+	if got := impact(minute(50)); got != "requests: at most 1500 failed (up to 50 % at a time)" {
+		t.Errorf("got %q", got)
+	}
+}
