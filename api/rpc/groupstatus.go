@@ -71,7 +71,7 @@ func (v statusView) diagnoses() func(g forestall.Group, stored string) (_ *fores
 	diagnose := v.diagnoser.Diagnoses()
 	return func(g forestall.Group, stored string) (*forestallpb.Diagnosis, string) {
 		d := diagnose(g)
-		if all := d.GetProblems(); stored != "" && len(all) > 0 && (d.GetSeverity() == "critical" || all[0].GetKind() != "alert" && all[0].GetKind() != "rolled-back") {
+		if all := d.GetProblems(); stored != "" && len(all) > 0 && all[0].GetKind() != "alert" && all[0].GetKind() != "rolled-back" {
 			return d, all[0].GetHeadline()
 		}
 		return d, stored

@@ -8,8 +8,9 @@ import (
 )
 
 const (
-	// lostAfter is how far a node's last report may lag behind the newest report of any node.
-	lostAfter = 3 * time.Second
+	// lostAfter is how far a node's last report may lag behind the newest report of any node. The
+	// reports of two nodes are on average half an interval apart.
+	lostAfter = reportTimeout + reportInterval/2
 	// backAfter is how long a lost node must report before it counts as running again.
 	backAfter = 10 * time.Second
 	// scanEvery limits how often Losses visits every node. It is per 1,000 nodes, up to a second.

@@ -66,7 +66,7 @@ global: {scrape_interval: 1s}
 		return
 	}
 	time.Sleep(4 * time.Minute) // the condition must hold for five minutes
-	t.Log(s.await(`app.sessions of shop-1 will reach its limit around \d{4}-.*"alertname":"LimitForecast"`, s.alerts()))
+	t.Log(s.await(`app sessions of shop-1 is \d+ % likely to reach its limit, around \d{4}-.*"alertname":"LimitForecast"`, s.alerts()))
 	application.fix(sessions + "100")
 	s.await(`RESOURCE`, s.output("forestall forecast shop"), "shop-1 on e1: app sessions")
 	time.Sleep(time.Minute) // the condition must be absent for two minutes

@@ -101,7 +101,7 @@ func TestNodeScoresAndMissingSeriesAreReported(t *testing.T) {
 	l.apply("alone", "north", "")
 	l.expect("group describe web --verbose", `(?s)web-2 .* west-2 .*WARNING: missing +metrics.latency: misspelt.*memory.heap +watched`)
 	l.expect("node describe west-1", `placement avoids this node`)
-	for _, alert := range []string{"alone-1 is predicted to fail", "west-1 has a node score", "web-1 lacks app.latency_p99"} {
+	for _, alert := range []string{"% likely to fail within", "west-1 has a node score", "web-1 lacks app.latency_p99"} {
 		l.expect("status -o json", alert)
 	}
 	l.get(url + "/fail")

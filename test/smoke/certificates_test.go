@@ -66,7 +66,7 @@ func (c tlsCluster) routerExpires(t *testing.T) {
 	c.alert(t, "router", "LimitImminent", "node r1.*"+file)
 	c.serves(t, url, false)
 	c.alert(t, "router", "RouteNotServed", "r1.*"+file+".*expired")
-	t.Log(c.shows(t, "group describe router", "UNPROTECTED"))
+	t.Log(c.shows(t, "group describe router --verbose", "UNPROTECTED"))
 	c.shows(t, "group describe router -o json", `"fault": ?"node r1 cannot serve`)
 	t.Log(c.shows(t, "doctor", "router on r1.{0,200}expired"))
 	c.issue(t, "router", 90*certificateDay)

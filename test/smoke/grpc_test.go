@@ -87,7 +87,7 @@ policy: {autonomy: auto, prediction: off}
 			t.Fatalf("%v failed, or failed calls", cmd.Args[1:])
 		}
 	}
-	if out := must(t, c.Command("forestall", "group", "describe", "stock")); !strings.Contains(out, "requests/s") {
+	if out := must(t, c.Command("forestall", "group", "describe", "stock")); !strings.Contains(out, "served: ") {
 		t.Errorf("no request rate in:\n%s", out)
 	}
 }

@@ -63,7 +63,7 @@ func TestTutorials(t *testing.T) {
 		`group leaky is ready`,
 		`shop ok`,
 		`leaky-1 .* too new to tell`,
-		`(?s)leaky-1 on \S+ memory data .* limit in .*Plan: alert only`,
+		`(?s)leaky-1 on \S+ memory data .* limit in about .*Plan: alert only`,
 		`leaky-1: score .* cause host`,
 		`group leaky deleted`)
 	follow("tutorials/predicted-move",

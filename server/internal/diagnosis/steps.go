@@ -251,7 +251,7 @@ func (k *group) preventions() (all []*step) {
 		}
 	}
 	if risk.When != nil {
-		all = append(all, &step{Text: "stop the growth, or raise the limit", Command: "forestall forecast " + string(k.id)})
+		all = append(all, &step{Text: "stop the growth, or raise the limit; the forecast names the culprit", Command: "forestall forecast " + string(k.id)})
 	}
 	return all
 }
@@ -278,6 +278,10 @@ func (k *group) housekeeping() (all []*step) {
 		all = slices.Insert(all, 0, k.recommendation())
 	case blocker != nil && blocker.Name != "retry":
 		all = append(all, k.unblock(blocker))
+	}
+	if i := slices.IndexFunc(k.Alerts, func(a forestall.Alert) bool { return a.Name == routeNotServed }); i >= 0 {
+		text := fmt.Sprintf("on %s, free the listen address or repair the certificate; the router retries automatically", k.Alerts[i].Node)
+		all = slices.Insert(all, 0, &step{Text: text})
 	}
 	if k.fires(writesWait) {
 		all = append(all, &step{Text: "to commit without a standby, at the risk of losing writes, change sync_policy in the spec", Guard: "synchrony"})

@@ -4,7 +4,6 @@ package preflight
 
 import (
 	"context"
-	"fmt"
 	"io"
 	"slices"
 	"strings"
@@ -13,19 +12,10 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
-	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/drivers/mysql"
 	"github.com/forestall/forestall/drivers/postgres"
 	"github.com/forestall/forestall/internal/db/mysqllogin"
 )
-
-// mysqlReport is the output of preflight mysql.
-type mysqlReport struct {
-	DataDir  string             `json:"data_dir"`
-	Version  string             `json:"version"`
-	Findings []postgres.Finding `json:"findings"`
-	Blocking int                `json:"blocking"` // number of findings that block adoption
-}
 
 func mysqlCommand(env *cli.Env) *cobra.Command {
 	w := mysql.Wanted{Spec: new(forestall.MySQLSpec)}
@@ -98,21 +88,9 @@ func checkMySQL(ctx context.Context, env *cli.Env, w mysql.Wanted) error {
 	if err != nil {
 		return cli.WithHint(err, "run it as root on the server's host, with --data-dir")
 	}
-	r := mysqlReport{DataDir: w.DataDir, Version: version, Findings: []postgres.Finding{}}
+	r := report[string]{DataDir: w.DataDir, Version: version}
 	for _, f := range findings {
-		if r.Findings = append(r.Findings, postgres.Finding(f)); f.Blocks {
-			r.Blocking++
-		}
+		r.Findings = append(r.Findings, postgres.Finding(f))
 	}
-	if err := env.ShowValue(r, r.draw); err != nil || r.Blocking == 0 {
-		return err
-	}
-	return fmt.Errorf("%d of %d findings block adoption: %w", r.Blocking, len(r.Findings), forestall.ErrRefused)
-}
-
-func (r mysqlReport) draw(w io.Writer) {
-	format.Facts(w, "server", r.DataDir, "version", r.Version)
-	if drawChecks(w, r.Findings); r.Blocking == 0 {
-		fmt.Fprintln(w, "\nThe server can be adopted.")
-	}
+	return r.show(env, version)
 }

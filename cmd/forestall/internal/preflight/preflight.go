@@ -16,7 +16,6 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
-	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/cmd/forestall/internal/specfile"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/postgres"
@@ -25,14 +24,6 @@ import (
 // Command returns the "forestall preflight" command.
 func Command(env *cli.Env) *cobra.Command {
 	return cli.Parent("preflight", "Check a running server before adopting it", "  forestall preflight postgres", postgresCommand(env), mysqlCommand(env), redisCommand(env))
-}
-
-// report is the output of preflight postgres.
-type report struct {
-	DataDir  string             `json:"data_dir"`
-	Version  int                `json:"version"` // as server_version_num
-	Findings []postgres.Finding `json:"findings"`
-	Blocking int                `json:"blocking"` // number of findings that block adoption
 }
 
 func postgresCommand(env *cli.Env) *cobra.Command {
@@ -77,22 +68,8 @@ func postgresCommand(env *cli.Env) *cobra.Command {
 		if err != nil {
 			return cli.WithHint(err, "run it on the server's host as its own user (sudo -u postgres), or give --conninfo")
 		}
-		r := report{DataDir: facts.DataDir, Version: facts.Version, Findings: postgres.Findings(facts, w)}
-		if r.Findings == nil {
-			r.Findings = []postgres.Finding{}
-		}
-		for _, f := range r.Findings {
-			if f.Blocks {
-				r.Blocking++
-			}
-		}
-		if err := env.ShowValue(r, func(w io.Writer) { drawPreflight(w, r) }); err != nil {
-			return err
-		}
-		if r.Blocking > 0 {
-			return fmt.Errorf("%d of %d findings block adoption: %w", r.Blocking, len(r.Findings), forestall.ErrRefused)
-		}
-		return nil
+		r := report[int]{DataDir: facts.DataDir, Version: facts.Version, Findings: postgres.Findings(facts, w)}
+		return r.show(env, fmt.Sprintf("%d.%d", r.Version/10000, r.Version%10000))
 	}
 	return c
 }
@@ -136,25 +113,4 @@ func showAdoption(ctx context.Context, env *cli.Env, file, dir string) error {
 		return cli.Usagef("%s has no group with postgres.adopt", file)
 	}
 	return nil
-}
-
-func drawPreflight(w io.Writer, r report) {
-	format.Facts(w, "server", r.DataDir, "version", fmt.Sprintf("%d.%d", r.Version/10000, r.Version%10000))
-	drawChecks(w, r.Findings)
-	if len(r.Findings) == 0 {
-		fmt.Fprintln(w, "\nNo findings: the server can be adopted.")
-	}
-}
-
-func drawChecks(w io.Writer, findings []postgres.Finding) {
-	for _, f := range findings {
-		kind := string(f.Needs)
-		if kind == "" {
-			kind = "information"
-		}
-		if f.Blocks {
-			kind += ", blocks adoption"
-		}
-		fmt.Fprintf(w, "\n%s (%s)\n  found:  %s\n  remedy: %s\n", f.Check, kind, f.Found, f.Remedy)
-	}
 }

@@ -125,7 +125,7 @@ func Among(k *situation.Group, env forestall.EnvironmentID, tier forestall.Tier,
 	}
 	remedy := "add a node or a slot in " + string(env)
 	if len(fit) == 0 && slices.ContainsFunc(e.Nodes, func(n situation.NodeInfo) bool { return portInUse(k, n.ID) }) {
-		criteria, remedy = criteria+", without another instance on process.port", "add a node in "+string(env)+", or remove process.port"
+		criteria, remedy = criteria+", without another instance on the fixed port", "add a node in "+string(env)+", or remove process.port and metrics.port"
 	}
 	p.Checks = append(p.Checks,
 		slotLimit(e, cmp.Or(e.Capacity, slots)),
