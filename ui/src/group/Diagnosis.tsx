@@ -80,13 +80,6 @@ export function Diagnosis({ group, diagnosis, operations }: Props) {
   );
 }
 
-/** Whether an alert is of the same kind as an earlier problem. */
-function repeats({ kind, name = "" }: Message<"Problem">, earlier: Message<"Problem">[]) {
-  return (
-    kind === "alert" && earlier.some((p) => p.name === name || (p.kind === "forecast" && name.startsWith("Limit")))
-  );
-}
-
 interface CauseProps {
   problems: Message<"Problem">[];
   /** The group, if its alerts should have their own buttons. */
@@ -94,7 +87,9 @@ interface CauseProps {
 }
 
 function Cause({ problems, fixesFor }: CauseProps) {
-  const shown = problems.filter((p, i) => !repeats(p, problems.slice(0, i))).slice(0, shownProblems);
+  const repeatsAlert = (p: Message<"Problem">, i: number) =>
+    p.kind === "alert" && problems.slice(0, i).some((q) => q.name === p.name);
+  const shown = problems.filter((p, i) => !repeatsAlert(p, i)).slice(0, shownProblems);
   const rest = problems.filter((p) => !shown.includes(p));
   return (
     <>
