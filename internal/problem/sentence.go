@@ -121,7 +121,7 @@ func (p Problem) forecast() string {
 	}
 	used := fmt.Sprintf("%s: %s is at %s of %s", risk, SeriesName(p.Name), Quantity(p.Value, p.Unit), Quantity(p.Limit, p.Unit))
 	if p.When.Upper <= 0 {
-		return used
+		return used + ", and has reached that limit"
 	}
 	return used + ", and at this rate reaches that limit " + In(*p.When)
 }

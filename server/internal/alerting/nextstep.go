@@ -37,17 +37,13 @@ func (in ruleInput) nextStep(g forestall.Group) string {
 	return ""
 }
 
-// repair returns the first step of the group's diagnosis, as a suffix.
+// repair returns the next steps of the group's diagnosis, as a suffix.
 func (in ruleInput) repair(g forestall.Group) string {
 	d, _ := in.state.Decision(g.LastDecision)
-	switch step := diagnosis.Repair(diagnosis.Input{State: in.state, View: in.view, Now: in.now, Decision: d}, g); {
-	case step == nil:
-		return ""
-	case step.GetCommand() == "":
-		return toContinue + step.GetText()
-	default:
-		return fmt.Sprintf("%s%s (run %s)", toContinue, step.GetText(), step.GetCommand())
+	if steps := diagnosis.Repair(diagnosis.Input{State: in.state, View: in.view, Now: in.now, Decision: d}, g); steps != "" {
+		return toContinue + steps
 	}
+	return ""
 }
 
 // newSteps returns the commands that update the stored alerts whose next step has changed.

@@ -10,6 +10,7 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/problem"
+	"github.com/forestall/forestall/server/internal/facts"
 	"github.com/forestall/forestall/server/operation"
 	"github.com/forestall/forestall/server/scheduler"
 )
@@ -22,13 +23,16 @@ const (
 	slowStep = 10 * time.Second
 )
 
-// Repair returns the first thing that an operator should do about the faults of g, or nil if that is nothing.
-// It needs none of in.Evidence, in.Alerts and in.Traffic.
-func Repair(in Input, g forestall.Group) *forestallpb.NextStep {
-	if all := read(in, g).nextSteps(); len(all) > 0 {
-		return all[0]
+// Repair tells an operator what to do about the faults of g, up to the first step that has a command. It returns ""
+// if there is nothing to do. It needs none of in.Evidence, in.Alerts and in.Traffic.
+func Repair(in Input, g forestall.Group) string {
+	var texts []string
+	for _, s := range read(in, g).nextSteps() {
+		if texts = append(texts, s.GetText()); s.GetCommand() != "" {
+			return fmt.Sprintf("%s (run %s)", strings.Join(texts, ", or "), s.GetCommand())
+		}
 	}
-	return nil
+	return strings.Join(texts, ", or ")
 }
 
 // nextSteps answers the fourth question.
@@ -109,17 +113,18 @@ func (k *group) repairs() (all []*step) {
 		tried = k.candidates(fault, &source, recommended)
 	}
 	var risky *step // a failover that needs an operator's decision about the data or the old primary
+	var bounded bool
 	for _, kind := range tried {
 		if d, ok := k.try(scheduler.Request{Kind: kind, Source: source.ID}); ok {
 			all = append(all, k.start(kind, &d))
 		} else if kind == forestall.Failover {
-			risky = k.riskyFailover(&d)
+			risky, bounded = k.riskyFailover(&d), k.losesOnlyRecentWrites(d.Destination)
 		}
 	}
-	switch {
-	case recommended == forestall.Failover && risky != nil: // its loss is the one that the spec has chosen
+	if risky != nil && bounded { // a larger loss comes after any way to bring the primary back
 		all, risky = append(all, risky), nil
-	case recommended != "" && !slices.Contains(tried, recommended):
+	}
+	if recommended != "" && !slices.Contains(tried, recommended) {
 		all = append(all, k.recommendation())
 	}
 	if advice := fault.Advice(); advice != "" {
@@ -153,6 +158,24 @@ func (k *group) riskyFailover(d *forestall.Decision) *step {
 		}
 	}
 	return nil
+}
+
+// losesOnlyRecentWrites reports whether promoting a standby would lose no more than asynchronous replication implies.
+func (k *group) losesOnlyRecentWrites(id forestall.ResourceID) bool {
+	members, candidate := make([]facts.Member, len(k.resources)), -1
+	for i := range k.resources {
+		if members[i].Resource = &k.resources[i]; k.resources[i].ID == id {
+			candidate = i
+		}
+		if seen, ok := k.View.Seen[k.resources[i].ID]; ok {
+			members[i].Seen = &seen
+		}
+	}
+	if candidate < 0 {
+		return false
+	}
+	promotion := facts.PromotionOf(new(k.Spec.WithDefaults()), facts.RecordOf(k.State, k.Group), members, members[candidate], k.Now)
+	return facts.LossOf(promotion).Kind == facts.LossRecent
 }
 
 // candidates returns the kinds of operation that could end a fault, the best first.
