@@ -43,8 +43,8 @@ try {
 
   const { address } = (await group()).resources.find((r) => r.id === "shop-1");
   await run(shop, ["inject", "--target", address, "--fault", "memory-leak", "--seconds", "300"]);
-  for (const percent of [20, 45, 60]) {
-    await until(`a score of ${percent}`, async () => (await group()).scores.some((s) => s.percent >= percent));
+  for (const percent of [20, 45, 50, 60]) {
+    await until(`a score of ${percent}`, async () => (await group()).scores?.some((s) => s.percent >= percent));
     console.error(`the Failure Score has reached ${percent} of 60`);
   }
   const metrics = page.locator('section[aria-label="Contributing metrics"]');
