@@ -37,6 +37,8 @@ const (
 	NoInstance      Kind = "no-instance"
 	SameFault       Kind = "same-fault" // Value instances have it
 	DependencyDown  Kind = "dependency-down"
+	RouteFails      Kind = "route-fails" // the router on Node cannot serve the group's address
+	RouterLost      Kind = "router-lost"
 	OperationFailed Kind = "operation-failed"
 	Alert           Kind = "alert"
 )

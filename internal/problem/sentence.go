@@ -37,6 +37,10 @@ func (p Problem) Sentence(now time.Time) string {
 		return fmt.Sprintf("host %s does not report, so the state of %s is unknown", p.Node, p.Subject)
 	case SameFault:
 		return "every instance fails in the same way, which points to a dependency or the release"
+	case RouteFails:
+		return fmt.Sprintf("node %s cannot serve the route: %s", p.Node, p.Note)
+	case RouterLost:
+		return fmt.Sprintf("host %s, which routes its clients, does not report", p.Node)
 	case DependencyDown:
 		return fmt.Sprintf("%s, on which it depends, is down", p.Subject)
 	case OperationFailed:
@@ -46,6 +50,9 @@ func (p Problem) Sentence(now time.Time) string {
 	case Forecast:
 		return p.forecast()
 	case Limit:
+		if p.When.Median <= 0 {
+			return fmt.Sprintf("%s of %s has reached its limit", SeriesName(p.Name), p.Subject)
+		}
 		return fmt.Sprintf("%s of %s is %s likely to reach its limit, %s", SeriesName(p.Name), p.Subject, Percent(p.Probability), Date(now, *p.When))
 	}
 	return p.Subject + " " + p.Predicate()
@@ -119,12 +126,15 @@ func (p Problem) forecast() string {
 	if p.When == nil || p.Limit <= 0 {
 		return risk + prefixed(": ", p.Note)
 	}
-	used := fmt.Sprintf("%s: %s is at %s of %s", risk, SeriesName(p.Name), Quantity(p.Value, p.Unit), Quantity(p.Limit, p.Unit))
-	if p.When.Upper <= 0 {
-		return used + ", and has reached that limit"
+	used := fmt.Sprintf("%s is at %s of %s", SeriesName(p.Name), Quantity(p.Value, p.Unit), Quantity(p.Limit, p.Unit))
+	if p.AtLimit() {
+		return p.Subject + " has reached a limit: " + used
 	}
-	return used + ", and at this rate reaches that limit " + In(*p.When)
+	return risk + ": " + used + ", and at this rate reaches that limit " + In(*p.When)
 }
+
+// AtLimit reports whether p is a forecast that has already come true.
+func (p Problem) AtLimit() bool { return p.When != nil && p.Limit > 0 && p.When.Upper <= 0 }
 
 func (p Problem) verdict() string {
 	text := "the rollout" + prefixed(" of ", p.Subject) + " was rolled back"
@@ -139,6 +149,10 @@ func (p Problem) Advice() string {
 	switch p.Kind {
 	case HostLost, HostOff:
 		return "bring " + p.Node + " back"
+	case RouteFails:
+		return "fix that on " + p.Node + ", for example by freeing the address or renewing the certificate; the router retries automatically"
+	case RouterLost:
+		return "bring " + p.Node + " back, or add another node to listen.nodes and send the clients there"
 	case NotReporting:
 		return "check that " + p.Node + " and its agent run"
 	case Isolated:

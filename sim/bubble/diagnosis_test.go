@@ -65,7 +65,7 @@ func (z *threeZones) awaitWriter() {
 func TestDiagnosisOfLostHostIsCurrentAndItsFirstStepEndsTheOutage(t *testing.T) {
 	inThreeZones(t, func(z *threeZones) {
 		z.underRecommend(1)
-		wantDiagnosis(z.Cluster, "db", `^warning\nserved[^\n]*\nalert: the score of db-1 lacks database[^\n]*\n$`) // the fake has no statistics
+		wantDiagnosis(z.Cluster, "db", `^warning\nthe checks pass[^\n]*\nalert: the score of db-1 lacks database[^\n]*\n$`) // the fake has no statistics
 		if r := Call(z.Cluster, z.API.Incidents.GetIncident, &pb.GetIncidentRequest{Group: "db"}); r.GetIncident() != nil {
 			t.Errorf("the start counts as an incident: %v", r)
 		}
@@ -184,9 +184,46 @@ func TestDiagnosisFollowsARolloutAndKeepsItsVerdict(t *testing.T) {
 		})
 		l.wantEnd(forestall.Undone, "v1", 3)
 		time.Sleep(10 * time.Second)
-		pattern := fmt.Sprintf(`^info\nserved.*rolled-back: the rollout of v2 was rolled back at 10 %% of the traffic: .*describe %s$`, l.op().ID)
+		pattern := fmt.Sprintf(`^info\nthe checks pass.*rolled-back: the rollout of v2 was rolled back at 10 %% of the traffic: .*describe %s$`, l.op().ID)
 		if d := wantDiagnosis(l.Cluster, "shop", pattern); d.GetRollout() != "rolled back" {
 			t.Errorf("got %q", d.GetRollout())
+		}
+	})
+}
+
+func TestDiagnosisEndsAMaintenanceBeforeItOffersARestart(t *testing.T) {
+	inThreeZones(t, func(z *threeZones) {
+		z.underRecommend(1)
+		Call(z.Cluster, z.API.SetHold, &pb.SetHoldRequest{Mode: "maintenance", Scope: "group", Name: "db", Reason: "forgotten"})
+		z.world.Kill("east-1", z.db().Writer.ID)
+		z.writeFor(20 * time.Second)
+		wantDiagnosis(z.Cluster, "db", `exited: .*because of a maintenance[^\n]*\nend the maintenance[^\n]* -> forestall maintenance off group db$`)
+	})
+}
+
+func TestDiagnosisWarnsOfAMoveThatWouldBlockCommits(t *testing.T) {
+	inThreeZones(t, func(z *threeZones) {
+		z.spec.Postgres.SyncPolicy, z.spec.Standbys = "strict", z.spec.Standbys[:1]
+		z.Apply(z.spec)
+		z.awaitCopies("east-1", "west-1")
+		z.spec.Policy.Autonomy = forestall.Recommend
+		z.Apply(z.spec)
+		z.alter(func() { z.named["east-1"].unpowered++ })
+		z.writeFor(30 * time.Second)
+		wantDiagnosis(z.Cluster, "db", `\nbring east-1 back -> \nfail over to db-2[^\n]*commits then wait`)
+	})
+}
+
+func TestDiagnosisAndTimelineReportTheLossOfTheOnlyRouter(t *testing.T) {
+	withRolloutLab(t, layout{environments: []string{"west"}}, nil, func(t *testing.T, l *rolloutLab) {
+		l.edit(func(s *forestall.GroupSpec) { s.Listen.Nodes = []forestall.NodeID{"west-1"} })
+		time.Sleep(5 * time.Second)
+		l.alter(func() { l.named["west-1"].unpowered++ })
+		time.Sleep(30 * time.Second)
+		wantDiagnosis(l.Cluster, "shop", `^critical\nno router is known to accept them\nrouter-lost: host west-1.*\nbring west-1 back`)
+		in := Call(l.Cluster, l.API.Incidents.GetIncident, &pb.GetIncidentRequest{Group: "shop"}).GetIncident()
+		if !strings.HasPrefix(in.GetCause(), "host west-1") || !strings.Contains(in.GetImpact(), "not counted") {
+			t.Errorf("got %v", in)
 		}
 	})
 }

@@ -221,7 +221,7 @@ func TestReasonOfDegradedResourceHasCurrentValues(t *testing.T) {
 		l.leak(s)
 		time.Sleep(l.fullIn + 5*time.Second)
 		got := Call(l.Cluster, l.API.GetGroup, &pb.GetGroupRequest{Id: "shop"})
-		if reason := got.GetGroup().GetResources()[0].GetReason(); !strings.Contains(reason, "has reached that limit") {
+		if reason := got.GetGroup().GetResources()[0].GetReason(); !strings.Contains(reason, "has reached a limit") {
 			t.Errorf("reason: %s", reason)
 		}
 	})

@@ -68,15 +68,17 @@ type Monitor struct {
 	outages      outages
 	pendingSince map[string]time.Time              // since when each alert's condition has held, by key
 	results      chan scanResult                   // the latest result that has not been committed
-	summaries    atomic.Pointer[map[string]string] // of the latest scan, by key
+	summaries    atomic.Pointer[map[string]string] // of the latest scan, by key; empty if the condition has ended
 }
 
-// CurrentSummary returns the summary that a has in the latest scan, or else its own.
-func (m *Monitor) CurrentSummary(a forestall.Alert) string {
+// CurrentSummary returns the summary that a has in the latest scan, or else its own. holds is false if its condition
+// has ended, and it fires only to avoid flapping.
+func (m *Monitor) CurrentSummary(a forestall.Alert) (summary string, holds bool) {
+	known := false
 	if all := m.summaries.Load(); all != nil {
-		return cmp.Or((*all)[a.Key()], a.Summary)
+		summary, known = (*all)[a.Key()]
 	}
-	return a.Summary
+	return cmp.Or(summary, a.Summary), !known || summary != ""
 }
 
 // NewMonitor returns the monitor of a new leadership.
@@ -161,7 +163,11 @@ func (m *Monitor) scan(now time.Time) {
 	summaries := make(map[string]string, len(current))
 	for i := range current {
 		current[i].Summary = forestall.HideOutput(current[i].Summary) // viewers and receivers get alerts
-		summaries[current[i].Key()] = current[i].Summary
+		key := current[i].Key()
+		last, isOutage := m.outages[key]
+		if summaries[key] = current[i].Summary; isOutage && !last.heldAt.Equal(now) || m.cfg.Forecasts.Prolongs(key) {
+			summaries[key] = ""
+		}
 	}
 	m.summaries.Store(&summaries)
 	select {

@@ -23,13 +23,16 @@ func (b *Backend) Diagnoses() func(forestall.Group) *forestallpb.Diagnosis {
 	view.Nodes = b.evidence.ViewNodes(now)
 	alerts := map[forestall.GroupID][]forestall.Alert{}
 	for _, a := range b.replica.FiringAlerts() {
-		a.Summary = b.CurrentSummary(a)
-		alerts[a.Group] = append(alerts[a.Group], a)
+		if summary, holds := b.replica.CurrentSummary(a); holds {
+			a.Summary = summary
+			alerts[a.Group] = append(alerts[a.Group], a)
+		}
 	}
+	routes := b.evidence.RouteFaults(now)
 	return func(g forestall.Group) *forestallpb.Diagnosis {
 		id := g.Spec.ID
 		b.evidence.Extend(view, s.UnitOf(id), now)
-		in := diagnosis.Input{State: s, View: view, Evidence: b.evidence, Now: now, Alerts: alerts[id], Traffic: b.replica.Traffic(id)}
+		in := diagnosis.Input{State: s, View: view, Evidence: b.evidence, Now: now, Alerts: alerts[id], Traffic: b.replica.Traffic(id), RouteFaults: routes}
 		in.Decision, _ = b.replica.Decision(id)
 		return diagnosis.Of(in, g)
 	}
@@ -43,7 +46,13 @@ func (b *Backend) CurrentReason(g forestall.Group, r forestall.Resource) string 
 }
 
 // CurrentSummary implements rpc.Diagnoser.
-func (b *Backend) CurrentSummary(a forestall.Alert) string { return b.replica.CurrentSummary(a) }
+func (b *Backend) CurrentSummary(a forestall.Alert) string {
+	summary, holds := b.replica.CurrentSummary(a)
+	if !holds {
+		return "no longer observed, and about to be resolved; it was: " + summary
+	}
+	return summary
+}
 
 // Incident implements rpc.IncidentBackend.
 func (b *Backend) Incident(g forestall.Group, at time.Time) *forestallpb.GetIncidentResponse {

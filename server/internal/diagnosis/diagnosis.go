@@ -4,7 +4,6 @@
 package diagnosis
 
 import (
-	"fmt"
 	"slices"
 	"time"
 
@@ -35,6 +34,8 @@ type Input struct {
 	Decision forestall.Decision
 	Alerts   []forestall.Alert
 	Traffic  *forestallpb.ClientTraffic
+	// RouteFaults are those of all groups.
+	RouteFaults []forestall.RouteFault
 }
 
 // Values of Diagnosis.severity.
@@ -54,11 +55,13 @@ type group struct {
 	op        forestall.Operation // the one that runs or awaits approval, if any
 
 	active, serving int
-	faults          []problem.Problem // of active instances, or else of the last one; those that do not serve come first
-	shared          *problem.Problem  // the likely cause of all faults, if that is outside the instances
-	failure         *problem.Problem  // of the last attempt to start an instance, if there has been no success since
-	retried         bool              // the planner made that attempt
+	faults          []problem.Problem   // of active instances, or else of the last one; those that do not serve come first
+	shared          *problem.Problem    // the likely cause of all faults, if that is outside the instances
+	failure         *problem.Problem    // of the last attempt to start an instance, if there has been no success since
+	failedStart     forestall.Operation // that attempt
 	risks           []problem.Problem
+	routes          []problem.Problem // of its routers
+	unrouted        bool              // no router is known to work
 }
 
 func read(in Input, g forestall.Group) *group {
@@ -72,9 +75,19 @@ func read(in Input, g forestall.Group) *group {
 	return k
 }
 
+// examine is read, with the causes that lie outside the group's instances.
+func examine(in Input, g forestall.Group) *group {
+	k := read(in, g)
+	if !g.Deleting && !g.Spec.Stopped() {
+		k.shared = k.sharedCause()
+		k.findRouteFaults()
+	}
+	return k
+}
+
 // Of returns the diagnosis of g.
 func Of(in Input, g forestall.Group) *forestallpb.Diagnosis {
-	k := read(in, g)
+	k := examine(in, g)
 	out := &forestallpb.Diagnosis{Clients: k.clients(), Traffic: in.Traffic, Rollout: k.rolloutState()}
 	add := func(severity string, all ...problem.Problem) {
 		for _, p := range all {
@@ -82,7 +95,7 @@ func Of(in Input, g forestall.Group) *forestallpb.Diagnosis {
 		}
 	}
 	severity := warning
-	if k.down() {
+	if k.down() || k.unrouted {
 		severity = critical
 	}
 	add(severity, k.causes()...)
@@ -126,53 +139,3 @@ func Message(p problem.Problem, now time.Time) *forestallpb.Problem {
 
 // down reports whether the group should serve, and none of its instances does.
 func (k *group) down() bool { return k.serving == 0 && len(k.faults) > 0 }
-
-// noticeable is the share of failed requests from which they are mentioned first.
-const noticeable = 0.01
-
-// clients answers the first question. The routers' measurement comes before any conclusion from the probes.
-func (k *group) clients() string {
-	t := k.Traffic
-	rate, failed := problem.Quantity(t.GetRequests(), "per_second"), t.GetErrors()/max(t.GetRequests(), 1e-9)
-	waiting := ""
-	if t.GetStalled() > 0 {
-		waiting = fmt.Sprintf("; requests that wait for an overdue response: %d", t.GetStalled())
-	}
-	switch {
-	case k.Deleting:
-		return "the group is being deleted"
-	case k.Spec.Stopped():
-		return "the group is stopped, as its spec asks"
-	case k.fires(writesWait):
-		return "commits are blocked; reads are not affected"
-	case failed >= 0.995:
-		return "all requests fail (" + rate + ")" + waiting
-	case failed >= noticeable:
-		return fmt.Sprintf("%s of the requests fail (%s in all)%s", problem.Percent(failed), rate, waiting)
-	case k.down() && t.GetRequests() == 0:
-		return "no instance serves them" + waiting
-	case k.down():
-		return "no instance passes its checks, but the routers count no failed requests (" + rate + ")" + waiting
-	case t.GetRequests() > 0:
-		return "served: " + rate + ", " + errorShare(failed) + latency(t) + waiting
-	case k.serving == 0:
-		return "no instance has started yet"
-	case waiting != "":
-		return "no request completes" + waiting
-	}
-	return "served according to the checks; no router has seen a request recently"
-}
-
-func errorShare(failed float64) string {
-	if failed == 0 {
-		return "no errors"
-	}
-	return problem.Percent(failed) + " errors"
-}
-
-func latency(t *forestallpb.ClientTraffic) string {
-	if d := t.GetLatency().AsDuration(); d > 0 {
-		return ", p95 latency " + problem.Quantity(d.Seconds(), "seconds")
-	}
-	return ""
-}

@@ -22,7 +22,10 @@ const (
 )
 
 // restated lists the alerts that only repeat a part of the diagnosis.
-var restated = []string{groupDown, "InstanceUnhealthy", "Recommendation", "ApprovalWanted", "FailureNotAverted", "GroupUnprotected"}
+var restated = []string{groupDown, "InstanceUnhealthy", "Recommendation", "ApprovalWanted", "FailureNotAverted", "GroupUnprotected", routeNotServed}
+
+// limitAlerts lists the alerts about a limit or a date, the most urgent last.
+var limitAlerts = []string{"NearlyFull", "LimitForecast", "LimitImminent"}
 
 // findFaults sets the group's faults and risks.
 func (k *group) findFaults() {
@@ -55,13 +58,12 @@ func (k *group) findFaults() {
 	k.faults = append(k.faults, lesser...)
 	if k.serving < k.Spec.WithDefaults().Instances {
 		if op, failed := k.lastFailedStart(); failed {
-			k.failure, k.retried = new(FailedOperation(op)), op.RequestedBy == fsm.ActorPlanner
+			k.failure, k.failedStart = new(FailedOperation(op)), op
 		}
 	}
 	if k.active == 0 && k.serving == 0 && (len(k.Route.Endpoints) > 0 && !isPlanned(k.op) || k.failure != nil) {
 		k.faults = append(k.faults, k.lastFailure())
 	}
-	k.shared = k.sharedCause()
 }
 
 // isPlanned reports whether op stops an instance that works.
@@ -123,10 +125,12 @@ func (k *group) sharedCause() *problem.Problem {
 		return nil
 	}
 	for _, id := range k.Spec.DependsOn {
-		for _, name := range []string{groupDown, writesWait} {
-			if a, ok := k.State.Alert(forestall.Alert{Name: name, Group: id}.Key()); ok && a.Ended.IsZero() {
-				return &problem.Problem{Kind: problem.DependencyDown, Subject: string(id), Since: a.Since, Detail: a.Summary}
-			}
+		g, known := k.State.Group(id)
+		blocked, _ := k.State.Alert(forestall.Alert{Name: writesWait, Group: id}.Key())
+		if dependency := read(k.Input, g); known && dependency.down() {
+			return &problem.Problem{Kind: problem.DependencyDown, Subject: string(id), Since: dependency.faults[0].Since}
+		} else if known && (g.Spec.Stopped() || blocked.Name != "" && blocked.Ended.IsZero()) {
+			return &problem.Problem{Kind: problem.DependencyDown, Subject: string(id), Since: blocked.Since}
 		}
 	}
 	if len(k.faults) > 1 && len(k.faults) == k.active {
@@ -149,7 +153,7 @@ func (k *group) causes() (all []problem.Problem) {
 	if k.failure != nil {
 		all = append(all, *k.failure)
 	}
-	return all
+	return append(all, k.routes...)
 }
 
 // standbyFaults returns the faults of the standbys. Those that only lack their primary are left out.
@@ -178,10 +182,12 @@ func (k *group) otherAlerts() []forestall.Alert {
 			return k.down() || k.fires(writesWait)
 		case "SeriesMissing":
 			return k.down()
-		case "LimitForecast", "LimitImminent": // one limit is shown once, and with one probability
+		case "LimitForecast", "LimitImminent", "NearlyFull": // one limit is shown once, and with one probability
 			atRisk := func(p problem.Problem) bool { return strings.HasPrefix(p.Subject+"/"+p.Name, a.Subject+".") }
-			imminent := func(b forestall.Alert) bool { return b.Name == "LimitImminent" && b.Subject == a.Subject }
-			return slices.ContainsFunc(k.risks, atRisk) || a.Name == "LimitForecast" && slices.ContainsFunc(k.Alerts, imminent)
+			urgent := func(b forestall.Alert) bool {
+				return b.Subject == a.Subject && slices.Index(limitAlerts, b.Name) > slices.Index(limitAlerts, a.Name)
+			}
+			return slices.ContainsFunc(k.risks, atRisk) || slices.ContainsFunc(k.Alerts, urgent)
 		}
 		return slices.Contains(restated, a.Name)
 	})
@@ -189,7 +195,7 @@ func (k *group) otherAlerts() []forestall.Alert {
 
 // severityOf returns critical only for an alert about the service that clients get.
 func (k *group) severityOf(a forestall.Alert) string {
-	if a.Name == writesWait || a.Name == overloaded || a.Name == routeNotServed && k.Traffic.GetRequests() == 0 {
+	if a.Name == writesWait || a.Name == overloaded {
 		return critical
 	}
 	return warning

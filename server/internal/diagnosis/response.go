@@ -9,6 +9,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/internal/problem"
+	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/operation"
 	"github.com/forestall/forestall/server/scheduler"
 )
@@ -61,7 +62,7 @@ func (k *group) response() string {
 		return "it will try again (" + blocker.Value + ")"
 	case k.shared != nil:
 		return "nothing, because a restart or a move would not help"
-	case blocker != nil && (len(k.faults) == 0 || !d.Predictive):
+	case blocker != nil && blocker.Name != "cause" && (len(k.faults) == 0 || !d.Predictive):
 		return fmt.Sprintf("it cannot act: %s (guard %s)", blocker.Value, blocker.Name)
 	}
 	return k.waiting()
@@ -70,7 +71,8 @@ func (k *group) response() string {
 // retries reports whether the planner is between two attempts to start an instance. While a group is down, those are
 // at most 30 s apart.
 func (k *group) retries() bool {
-	return k.failure != nil && k.retried && k.Now.Sub(k.failure.Since) < time.Minute && problem.Recommended(&k.Decision) == ""
+	return k.failure != nil && k.failedStart.RequestedBy == fsm.ActorPlanner &&
+		k.Now.Sub(k.failure.Since) < time.Minute && problem.Recommended(&k.Decision) == ""
 }
 
 func (k *group) afterRollback() string {
@@ -82,9 +84,16 @@ func (k *group) afterRollback() string {
 
 // waiting explains a decision that proposes no operation.
 func (k *group) waiting() string {
-	switch k.Decision.Class {
+	class := k.Decision.Class
+	if blocker := k.blocker(); blocker != nil && blocker.Name == "cause" {
+		class = blocker.Value
+	}
+	if len(k.faults) > 0 && (class == "too-late" || class == "prediction-off") { // these are about a failure that is still ahead
+		class = ""
+	}
+	switch class {
 	case "workload":
-		return "nothing, because the risk comes from the load, and would follow it to another host"
+		return "nothing, because the cause is the load or the data, and would follow it to another host"
 	case "path", "sensor":
 		return "nothing, because the risk is in the network or the telemetry, so a move would not help"
 	case "prediction-off":
@@ -106,7 +115,10 @@ func (k *group) waiting() string {
 			return "nothing; forestall explain " + string(k.id) + " gives the reason"
 		}
 	}
-	if len(k.faults) == 0 || !repairable(k.faults[0]) {
+	if len(k.faults) == 0 {
+		return "it waits for a standby to recover"
+	}
+	if !repairable(k.faults[0]) {
 		return "it only reports this, because a restart or a move is not known to help"
 	}
 	return "it does not count the instance as failed yet, and waits for more evidence"

@@ -10,7 +10,6 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/problem"
-	"github.com/forestall/forestall/server/internal/facts"
 	"github.com/forestall/forestall/server/operation"
 	"github.com/forestall/forestall/server/scheduler"
 )
@@ -27,7 +26,7 @@ const (
 // if there is nothing to do. It needs none of in.Evidence, in.Alerts and in.Traffic.
 func Repair(in Input, g forestall.Group) string {
 	var texts []string
-	for _, s := range read(in, g).nextSteps() {
+	for _, s := range examine(in, g).nextSteps() {
 		if texts = append(texts, s.GetText()); s.GetCommand() != "" {
 			return fmt.Sprintf("%s (run %s)", strings.Join(texts, ", or "), s.GetCommand())
 		}
@@ -44,7 +43,12 @@ func (k *group) nextSteps() []*step {
 	case k.Recovery != nil:
 		all = append(all, &step{Text: "check what runs, and accept it to resume automation", Command: "forestall group accept " + string(k.id)})
 	case k.failure != nil:
-		all = append(all, k.readLog("fix what keeps it from starting; its log should show that", k.failure.Subject))
+		const text = "fix what keeps it from starting"
+		if _, kept := k.State.Resource(forestall.ResourceID(k.failure.Subject)); kept {
+			all = append(all, k.readLog(text+"; its log should show that", k.failure.Subject))
+		} else {
+			all = append(all, describeOperation(text+"; the operation has the full error", k.failedStart.ID))
+		}
 		if k.op.ID == "" && !k.retries() {
 			all = append(all, k.repairs()...)
 		}
@@ -58,6 +62,10 @@ func (k *group) nextSteps() []*step {
 		all = append(all, &step{Text: "restore " + id + " first", Command: "forestall group describe " + id, Action: "describe", Subject: id})
 	case k.shared != nil:
 		all = append(all, k.readLog(k.shared.Advice(), ""))
+	case k.unrouted && !k.down():
+		all = append(all, &step{Text: k.routes[0].Advice()})
+	case len(k.faults) > 0 && !repairable(k.faults[0]):
+		all = append(k.limitSteps(), k.repairs()...)
 	case len(k.faults) > 0:
 		all = k.repairs()
 	case len(k.risks) > 0:
@@ -84,114 +92,6 @@ func describeOperation(text string, id forestall.OperationID) *step {
 
 func (k *group) readLog(text, resource string) *step {
 	return &step{Text: text, Command: "forestall logs " + string(k.id), Action: "logs", Subject: resource}
-}
-
-// repairable reports whether replacing or restarting the instance can end a fault.
-func repairable(p problem.Problem) bool {
-	switch p.Kind {
-	case problem.LosesWork:
-		return p.Cause == problem.ByInstance || p.Cause == problem.ByLink || p.Cause == ""
-	case problem.ProbeFails:
-		return p.Cause != problem.ByLoad
-	}
-	return p.Kind != problem.Rejects && p.Kind != problem.NotReporting && p.Kind != problem.Recovering
-}
-
-// repairs returns the steps for the worst fault. It offers only operations that the planner would accept from
-// an operator right now, so the first command works.
-func (k *group) repairs() (all []*step) {
-	fault := problem.Problem{Kind: problem.NoInstance}
-	if len(k.faults) > 0 {
-		fault = k.faults[0]
-	}
-	source, _ := k.State.Resource(forestall.ResourceID(fault.Subject))
-	if !source.IsActive() {
-		source = forestall.Resource{}
-	}
-	recommended, tried := problem.Recommended(&k.Decision), []forestall.OperationKind(nil)
-	if repairable(fault) || k.View.Seen[source.ID].Service.MoveHelps {
-		tried = k.candidates(fault, &source, recommended)
-	}
-	var risky *step // a failover that needs an operator's decision about the data or the old primary
-	var bounded bool
-	for _, kind := range tried {
-		if d, ok := k.try(scheduler.Request{Kind: kind, Source: source.ID}); ok {
-			all = append(all, k.start(kind, &d))
-		} else if kind == forestall.Failover {
-			risky, bounded = k.riskyFailover(&d), k.losesOnlyRecentWrites(d.Destination)
-		}
-	}
-	if risky != nil && bounded { // a larger loss comes after any way to bring the primary back
-		all, risky = append(all, risky), nil
-	}
-	if recommended != "" && !slices.Contains(tried, recommended) {
-		all = append(all, k.recommendation())
-	}
-	if advice := fault.Advice(); advice != "" {
-		all = append(all, &step{Text: advice})
-	} else if len(all) == 0 && fault.Kind != problem.Recovering {
-		all = append(all, k.readLog("find the cause in the log", fault.Subject))
-	}
-	switch blocker := k.blocker(); {
-	case blocker != nil && blocker.Name == "hold":
-		all = slices.Insert(all, min(1, len(all)), k.unblock(blocker))
-	case risky != nil:
-		all = append(all, risky)
-	case blocker != nil && blocker.Name != "retry" && blocker.Name != "still-failing" && len(all) < 2 && !k.Decision.Predictive:
-		all = append(all, k.unblock(blocker))
-	}
-	return all
-}
-
-// riskyFailover returns the step with which an operator can force the failover that d has refused, or nil.
-func (k *group) riskyFailover(d *forestall.Decision) *step {
-	switch veto := scheduler.Binding(*d); {
-	case veto == nil:
-	case veto.Name == "lease-proof", veto.Name == "writer-policy":
-		return k.unblock(veto)
-	case veto.Name == "acknowledged-writes":
-		if forced, ok := k.try(scheduler.Request{Kind: forestall.Failover, Source: d.Source, AcceptDataLoss: true}); ok {
-			return &step{
-				Text:    fmt.Sprintf("fail over to %s, which can lose acknowledged writes: %s", forced.Destination, veto.Value),
-				Command: problem.StartCommand(forestall.Failover, k.id) + " --accept-data-loss", Action: string(forestall.Failover), Subject: string(d.Source),
-			}
-		}
-	}
-	return nil
-}
-
-// losesOnlyRecentWrites reports whether promoting a standby would lose no more than asynchronous replication implies.
-func (k *group) losesOnlyRecentWrites(id forestall.ResourceID) bool {
-	members, candidate := make([]facts.Member, len(k.resources)), -1
-	for i := range k.resources {
-		if members[i].Resource = &k.resources[i]; k.resources[i].ID == id {
-			candidate = i
-		}
-		if seen, ok := k.View.Seen[k.resources[i].ID]; ok {
-			members[i].Seen = &seen
-		}
-	}
-	if candidate < 0 {
-		return false
-	}
-	promotion := facts.PromotionOf(new(k.Spec.WithDefaults()), facts.RecordOf(k.State, k.Group), members, members[candidate], k.Now)
-	return facts.LossOf(promotion).Kind == facts.LossRecent
-}
-
-// candidates returns the kinds of operation that could end a fault, the best first.
-func (k *group) candidates(fault problem.Problem, source *forestall.Resource, recommended forestall.OperationKind) []forestall.OperationKind {
-	kinds := []forestall.OperationKind{forestall.Switchover, forestall.RollingRestart}
-	if source.Health == forestall.HealthFailed || source.ID == "" {
-		kinds = []forestall.OperationKind{forestall.Failover, forestall.Restart}
-	}
-	hostsFault := []problem.Kind{problem.HostLost, problem.HostOff, problem.Isolated, problem.Unreachable, problem.CannotWrite, problem.Paused}
-	switch {
-	case slices.Contains(hostsFault, fault.Kind), fault.Cause == problem.ByLink, !repairable(fault), source.ID == "":
-		return kinds[:1] // a restart in place would meet the same fault
-	case recommended == kinds[1]:
-		slices.Reverse(kinds)
-	}
-	return kinds
 }
 
 // try returns the planner's decision on an operator's request, and whether it would be accepted. An operator may
@@ -257,8 +157,11 @@ func (k *group) preventions() (all []*step) {
 	case problem.Recommended(&k.Decision) != "":
 		all = append(all, k.recommendation())
 	case k.Decision.Operation != "", k.Decision.Class == "prepared" && k.policy.Autonomy == forestall.Auto && k.standbyReady():
-	case k.Decision.Class == "workload":
-		return []*step{{Text: "raise the limit, reduce the load or add instances"}}
+	case k.Decision.Class == "workload", blocker != nil && blocker.Name == "cause" && blocker.Value == "workload":
+		if k.Spec.WriterPolicy == forestall.Multi {
+			return []*step{{Text: "raise the limit, reduce the load or add instances"}}
+		}
+		return []*step{{Text: "raise the limit, or reduce the load or the data"}}
 	case k.Decision.Class == "path", k.Decision.Class == "sensor":
 		return []*step{{Text: "check the network and the telemetry of " + risk.Node}}
 	default:
@@ -291,7 +194,11 @@ func (k *group) housekeeping() (all []*step) {
 		if advice := fault.Advice(); advice != "" {
 			all = append(all, &step{Text: advice})
 		} else if k.Decision.Operation == "" && fault.Kind != problem.Recovering {
-			all = append(all, k.readLog("find the cause in the standby's log", strings.TrimPrefix(fault.Subject, "standby ")))
+			id := forestall.ResourceID(strings.TrimPrefix(fault.Subject, "standby "))
+			if d, ok := k.try(scheduler.Request{Kind: forestall.RollingRestart, Source: id}); ok && k.View.Seen[id].Stalled {
+				all = append(all, k.start(forestall.RollingRestart, &d))
+			}
+			all = append(all, k.readLog("find the cause in the standby's log", string(id)))
 		}
 	}
 	lacksStandby := k.fires(writesWait) || k.fires(noStandbyReady) || len(all) > 0
@@ -302,15 +209,29 @@ func (k *group) housekeeping() (all []*step) {
 	case blocker != nil && blocker.Name != "retry":
 		all = append(all, k.unblock(blocker))
 	}
-	if i := slices.IndexFunc(k.Alerts, func(a forestall.Alert) bool { return a.Name == routeNotServed }); i >= 0 {
-		text := fmt.Sprintf("on %s, free the listen address or repair the certificate; the router retries automatically", k.Alerts[i].Node)
-		all = slices.Insert(all, 0, &step{Text: text})
-	}
 	if k.fires(writesWait) {
 		all = append(all, &step{Text: "to commit without a standby, at the risk of losing writes, change sync_policy in the spec", Guard: "synchrony"})
 	}
+	if len(k.routes) > 0 {
+		all = append(all, &step{Text: k.routes[0].Advice()})
+	}
+	all = append(all, k.limitSteps()...)
 	if _, undone := k.rolledBack(); undone && len(all) == 0 {
 		all = append(all, describeOperation("fix the release, and roll it out again; the operation shows its checks", k.State.LatestRollout(k.id).ID))
 	}
 	return all
+}
+
+// limitSteps returns the step for the first alert about a limit or an expiry date.
+func (k *group) limitSteps() []*step {
+	for _, a := range k.Alerts {
+		switch {
+		case !slices.Contains(limitAlerts, a.Name):
+		case strings.Contains(a.Subject, "certificate."):
+			return []*step{{Text: "renew the certificate"}}
+		default:
+			return []*step{{Text: "stop the culprit, or raise the limit", Command: "forestall forecast " + string(k.id)}}
+		}
+	}
+	return nil
 }

@@ -105,6 +105,12 @@ func (m *Monitor) prolong(s fsm.State, alerts []forestall.Alert, now time.Time) 
 	return alerts
 }
 
+// Prolongs reports whether an alert still fires although its condition has ended.
+func (m *Monitor) Prolongs(key string) bool {
+	since, absent := m.absentSince[key]
+	return absent && since.Before(m.updated)
+}
+
 // conditions returns the alerts whose conditions hold for the result of List.
 func (m *Monitor) conditions(fleet Fleet, all []*forestallpb.SeriesForecast, now time.Time) []forestall.Alert {
 	m.waits = map[string]time.Duration{}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"slices"
+	"time"
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/internal/problem"
@@ -13,7 +14,7 @@ import (
 // alertRoles lists the alerts that delimit an incident. Others only appear in its timeline.
 var alertRoles = map[string]role{
 	"GroupDown": opens, "InstanceUnhealthy": opens, "WritesWait": opens, "GroupOverloaded": opens, "RouteNotServed": opens, "FailureNotAverted": opens,
-	"LimitImminent": opens, "LimitForecast": precedes, "NodeAtRisk": precedes,
+	"LimitImminent": opens, "LimitForecast": precedes,
 }
 
 // redundant lists the alerts that only repeat a decision, or follow from a fault.
@@ -55,10 +56,15 @@ func (r *record) addAlerts() {
 				r.add(entry{at: a.Ended, kind: "recovery", severity: info, text: a.Name + " was resolved" + prefixed(" for ", string(a.Node))})
 			}
 		}
-		if a.Name == "WritesWait" {
-			r.blocked = append(r.blocked, period{from: a.Since, to: a.Ended})
+		switch span := (period{from: a.Since, to: a.Ended}); a.Name {
+		case "WritesWait":
+			r.blocked = append(r.blocked, span)
+		case "RouteNotServed":
+			r.routeFaults, r.causes = append(r.routeFaults, span), append(r.causes, cause{a.Since, anyFault, a.Summary})
+		case "AgentSilent":
+			r.addSilence(a.Node, span)
 		}
-		if role, delimits := alertRoles[a.Name]; delimits {
+		if role, delimits := alertRoles[a.Name]; delimits && a.Group != "" {
 			if r.periods = append(r.periods, period{a.Since, a.Ended, role}); role == opens {
 				r.causes = append(r.causes, cause{a.Since, fromAlert, summary})
 			}
@@ -66,9 +72,27 @@ func (r *record) addAlerts() {
 	}
 }
 
-// nodes returns the hosts that run a resource of the group, or have done so.
+// addSilence explains a failure, or the loss of the only router, by the silence of its host.
+func (r *record) addSilence(node forestall.NodeID, silent period) {
+	const noticedWithin = 30 * time.Second
+	for _, m := range r.failed {
+		if m.Node == node && m.IsActive() && m.HealthSince.Sub(silent.from).Abs() < noticedWithin {
+			lost := problem.Problem{Kind: problem.HostLost, Subject: string(m.ID), Node: string(node)}
+			r.causes = append(r.causes, cause{m.HealthSince, lostHost, lost.Sentence(r.Now)})
+		}
+	}
+	if l := r.Group.Spec.Listen; l != nil && slices.Equal(l.Nodes, []forestall.NodeID{node}) {
+		r.periods, r.routeFaults = append(r.periods, silent), append(r.routeFaults, silent)
+		r.causes = append(r.causes, cause{silent.from, fromAlert, problem.Problem{Kind: problem.RouterLost, Node: string(node)}.Sentence(r.Now)})
+	}
+}
+
+// nodes returns the group's listed routers, and the hosts that run one of its resources or have done so.
 func (r *record) nodes() map[forestall.NodeID]bool {
 	all := map[forestall.NodeID]bool{}
+	for _, id := range cmp.Or(r.Group.Spec.Listen, &forestall.ListenSpec{}).Nodes {
+		all[id] = true
+	}
 	for _, m := range r.State.ResourcesOf(r.Group.Spec.ID) {
 		all[m.Node] = true
 	}

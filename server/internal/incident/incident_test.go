@@ -45,11 +45,11 @@ func TestFailedRequestsAreCountedAtTheFinestResolution(t *testing.T) {
 		return text
 	}
 	add(minute(0), minute(10), func(at time.Time) bool { return at.Minute() == 5 && at.Second() < 10 })
-	if got := impact(minute(10)); got != "requests: about 500 failed (up to 50 % at a time)" {
+	if got := impact(minute(10)); got != "new connections: about 500 failed (up to 50 % at a time)" {
 		t.Errorf("got %q", got)
 	}
 	add(minute(10), minute(50), func(time.Time) bool { return false })
-	if got := impact(minute(50)); got != "requests: at most 1500 failed (up to 50 % at a time)" {
+	if got := impact(minute(50)); got != "new connections: at most 1500 failed (up to 50 % at a time)" {
 		t.Errorf("got %q", got)
 	}
 }

@@ -1,6 +1,7 @@
 package incident
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,6 +11,7 @@ import (
 	"github.com/forestall/forestall/internal/problem"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/diagnosis"
+	"github.com/forestall/forestall/server/internal/history"
 	"github.com/forestall/forestall/server/internal/notice"
 )
 
@@ -20,10 +22,10 @@ func (r *record) addDecisions() {
 	for _, d := range slices.Backward(r.State.DecisionsOf(r.Group.Spec.ID)) {
 		d, _ = r.State.Decision(d.ID)
 		p, troubled := diagnosis.CauseOf(&d)
-		if !troubled {
+		if !troubled || p.Kind == problem.NotReporting { // the same is seen for a moment after a start
 			continue
 		}
-		if r.causes = append(r.causes, cause{d.At, fromEvidence, p.Sentence(d.At)}); !p.Since.IsZero() && p.Since.Before(d.At) {
+		if r.causes = append(r.causes, cause{d.At, rankOf(p, &d), p.Sentence(d.At)}); !p.Since.IsZero() && p.Since.Before(d.At) {
 			r.periods = append(r.periods, period{p.Since, d.At, precedes})
 		}
 		e := entry{at: d.At, kind: "decision", severity: warning, detail: d.Reason}
@@ -44,6 +46,32 @@ func (r *record) addDecisions() {
 	}
 }
 
+// rankOf returns how well the problem behind a decision explains an incident.
+func rankOf(p problem.Problem, d *forestall.Decision) int {
+	kind := cmp.Or(d.Operation, problem.Recommended(d))
+	switch {
+	case p.Kind == problem.HostLost, p.Kind == problem.HostOff:
+		return lostHost
+	case p.Kind == problem.Forecast:
+		return forecast
+	case p.Kind == problem.Exited, p.Kind == problem.CannotWrite, kind == forestall.Failover, kind == forestall.Restart:
+		return confirmedFault
+	}
+	return anyFault
+}
+
+// findStops finds the periods in which the group was stopped on purpose.
+func (r *record) findStops() {
+	for op := range r.State.History(r.Group.Spec.ID) {
+		switch last := len(r.stopped) - 1; {
+		case op.Kind == forestall.StopVM && (last < 0 || !r.stopped[last].to.IsZero()):
+			r.stopped = append(r.stopped, period{from: op.CreatedAt.Add(-history.Step)})
+		case op.Kind == forestall.StartVM && last >= 0 && r.stopped[last].to.IsZero():
+			r.stopped[last].to = op.EndedAt
+		}
+	}
+}
+
 func (r *record) addOperation(op forestall.Operation) {
 	if op.Kind == forestall.Drill || op.Kind == forestall.Deprovision {
 		return
@@ -52,7 +80,7 @@ func (r *record) addOperation(op forestall.Operation) {
 	p, troubled := diagnosis.CauseOf(&d)
 	repairs := op.Kind == forestall.Failover || op.Kind == forestall.Restart
 	span := period{op.CreatedAt, op.EndedAt, follows}
-	if repairs || op.Predictive || troubled && op.Kind != forestall.Rollout && op.Kind != forestall.PreProvision {
+	if repairs || op.Predictive || troubled && slices.Contains(moves, op.Kind) && p.Kind != problem.NotReporting {
 		span.role = opens
 	}
 	began := strings.Replace(" began "+diagnosis.Describe(op), "the start of", "to start", 1)
@@ -63,7 +91,7 @@ func (r *record) addOperation(op forestall.Operation) {
 	case op.ApprovedBy != "" || op.State == forestall.AwaitingApproval:
 		text = "Forestall proposed " + diagnosis.Describe(op) + prefixed(", which was approved by ", op.ApprovedBy)
 	}
-	if troubled && op.RequestedBy == fsm.ActorPlanner {
+	if troubled && span.role == opens && op.RequestedBy == fsm.ActorPlanner {
 		text += ", because " + p.Sentence(d.At)
 	}
 	r.add(entry{at: op.CreatedAt, kind: "operation", severity: info, text: text, detail: op.Reason, operation: op.ID})
@@ -92,7 +120,7 @@ func (r *record) addEnd(op forestall.Operation, span *period) {
 		end.text = noun + " was cancelled"
 	case op.Kind == forestall.Rollout:
 		verdict := diagnosis.Verdict(op).Sentence(op.EndedAt)
-		end.text, span.role, r.causes = problem.Capitalize(verdict), opens, append(r.causes, cause{op.EndedAt, fromEvidence, verdict})
+		end.text, span.role, r.causes = problem.Capitalize(verdict), opens, append(r.causes, cause{op.EndedAt, anyFault, verdict})
 	default:
 		end.text = problem.Capitalize(diagnosis.FailedOperation(op).Sentence(op.EndedAt))
 	}

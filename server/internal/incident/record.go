@@ -17,13 +17,16 @@ import (
 // record is everything that is known about a group's past, in the order of time.
 type record struct {
 	Input
-	periods []period
-	entries []entry
-	causes  []cause
-	notices []notice.Notice
-	outages []outage
-	blocked []period                      // in which commits waited for a standby
-	atRisk  map[forestall.ResourceID]bool // their score is raised now
+	periods     []period
+	entries     []entry
+	causes      []cause
+	notices     []notice.Notice
+	outages     []outage
+	routeFaults []period
+	stopped     []period                      // in which the spec asked for that
+	failed      []forestall.Resource          // as of the moment of each failure
+	blocked     []period                      // in which commits waited for a standby
+	atRisk      map[forestall.ResourceID]bool // their score is raised now
 }
 
 // cause is a candidate for the cause of the incident in which it lies. The lowest rank wins, and then the earliest.
@@ -35,14 +38,18 @@ type cause struct {
 
 // Ranks of a cause.
 const (
-	fromEvidence = iota
+	lostHost = iota // this becomes known only after the failure
+	confirmedFault
+	anyFault
 	fromAlert
+	forecast
 	fromOther
 )
 
 func collect(in Input) *record {
 	r := &record{Input: in, atRisk: map[forestall.ResourceID]bool{}}
 	r.addScores()
+	r.findStops()
 	r.addOutages()
 	r.addEvents()
 	r.addAlerts()
@@ -94,7 +101,7 @@ func (r *record) addHealth(e forestall.Event, m *forestall.Resource, wasUnhealth
 		return
 	case m.Health == forestall.HealthFailed:
 		changed.kind, changed.severity, changed.text = "fault", critical, string(m.ID)+" has failed: "+why
-		r.periods = append(r.periods, period{e.At, e.At, opens})
+		r.periods, r.failed = append(r.periods, period{e.At, e.At, opens}), append(r.failed, *m)
 		r.causes = append(r.causes, cause{e.At, fromOther, changed.text})
 	default:
 		changed.text = fmt.Sprintf("%s is %s: %s", m.ID, m.Health, why)

@@ -65,7 +65,7 @@ func (r *record) addOutages() {
 	}
 	for _, s := range r.samples(signal("router.errors")) {
 		share := s.value / max(s.value, requests[s.from])
-		if !(share >= failing) {
+		if !(share >= failing) || slices.ContainsFunc(r.stopped, func(p period) bool { return p.covers(s.from, 5*history.Step) }) {
 			continue
 		}
 		if n := len(r.outages); n == 0 || !r.outages[n-1].covers(s.from, 5*history.Step) {
@@ -80,14 +80,23 @@ func (r *record) addOutages() {
 			o.role = opens
 			r.causes = append(r.causes, cause{o.from, fromOther + 1, "requests failed, and no instance was found to be at fault"})
 		}
-		r.add(entry{at: o.from, kind: "requests", severity: critical, text: "Requests began to fail"})
+		r.add(entry{at: o.from, kind: "requests", severity: critical, text: problem.Capitalize(r.counted()) + " began to fail"})
 		if r.Now.Sub(o.to) < 2*history.Step {
 			o.to = time.Time{}
 		} else {
-			r.add(entry{at: o.to, kind: "recovery", severity: info, text: "Requests stopped failing; " + failures(o.failed, o.worst, o.coarse)})
+			text := problem.Capitalize(r.counted()) + " stopped failing; " + failures(o.failed, o.worst, o.coarse)
+			r.add(entry{at: o.to, kind: "recovery", severity: info, text: text})
 		}
 		r.periods = append(r.periods, o.period)
 	}
+}
+
+// counted names what the routers count as a request.
+func (r *record) counted() string {
+	if r.Group.Spec.Listen.IsHTTP() {
+		return "requests"
+	}
+	return "new connections"
 }
 
 // failures describes an estimated number of failed requests with two digits.

@@ -1,15 +1,12 @@
 package incident
 
 import (
-	"cmp"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
-	"github.com/forestall/forestall/internal/problem"
 	"github.com/forestall/forestall/server/internal/history"
 	"github.com/forestall/forestall/server/internal/notice"
 )
@@ -26,8 +23,8 @@ func (r *record) summarize(p period) *forestallpb.Incident {
 	if len(r.Events) == 0 || r.Events[0].At.After(p.from) {
 		gaps = append(gaps, "the leader no longer has the events from its beginning, so changes of health and resolved alerts may be missing")
 	}
-	if r.Now.Sub(p.from) > history.Retention {
-		gaps = append(gaps, "scores and request counts are kept for only 24 hours")
+	if !slices.ContainsFunc(r.samples(func(history.Series) bool { return true }), func(s sample) bool { return s.from.Before(p.from.Add(quietFor / 4)) }) {
+		gaps = append(gaps, "the leader has no scores and request counts from its beginning")
 	}
 	out.Gaps = strings.Join(gaps, "; ")
 	return out
@@ -42,33 +39,28 @@ func (r *record) impact(p period) (text string, failed float64) {
 			failed, worst, coarse = failed+o.failed, max(worst, o.worst), coarse || o.coarse
 		}
 	}
-	var downtime string
-	for _, n := range r.notices {
-		if p.covers(n.At, 0) && n.Result == string(forestall.Succeeded) && downtime == "" {
-			downtime = "downtime of the " + n.Action + ": " + n.Downtime
-		}
+	var parts []string
+	during := func(q period) bool { return p.covers(q.from, 0) }
+	if slices.ContainsFunc(r.blocked, during) {
+		parts = append(parts, "commits were blocked")
 	}
-	measured := slices.ContainsFunc(r.samples(signal("router.requests")), func(s sample) bool { return s.value > 0 && p.covers(s.to, 5*time.Minute) })
-	var blocked time.Duration
-	for _, b := range r.blocked {
-		if p.covers(b.from, 0) {
-			blocked += cmp.Or(b.to, r.Now).Sub(b.from)
-		}
+	if slices.ContainsFunc(r.routeFaults, during) {
+		parts = append(parts, "a router could not serve them, and their failures were not counted")
 	}
-	if blocked > 0 {
-		downtime = "commits were blocked for at least " + problem.Span(blocked) + prefixed("; ", downtime)
-	}
+	measured := slices.ContainsFunc(r.samples(signal("router.requests")), func(s sample) bool { return s.value > 0 && s.covers(p.from, 0) })
 	switch {
 	case failed > 0:
-		text = "requests: " + failures(failed, worst, coarse)
-	case blocked > 0:
-		return downtime, 0
-	case measured:
-		text = "the routers counted no noticeable share of failed requests"
+		parts = append(parts, r.counted()+": "+failures(failed, worst, coarse))
+	case len(parts) > 0:
+	case measured && r.Group.Spec.Listen.IsHTTP():
+		parts = append(parts, "the routers counted no noticeable share of failed requests")
 	default:
-		text = "no router counted its requests"
+		parts = append(parts, "failed requests were not measured")
 	}
-	return text + prefixed("; ", downtime), failed
+	if i := slices.IndexFunc(r.notices, func(n notice.Notice) bool { return p.covers(n.At, 0) && n.Result == string(forestall.Succeeded) }); i >= 0 {
+		parts = append(parts, "downtime of the "+r.notices[i].Action+": "+r.notices[i].Downtime)
+	}
+	return strings.Join(parts, "; "), failed
 }
 
 // dataLoss returns the worst loss of the operations in p.
@@ -83,7 +75,7 @@ func (r *record) dataLoss(p period) (kind, detail string) {
 	case kind != "":
 		return kind, detail
 	case p.to.IsZero():
-		return notice.Unknown, "no move or restart has finished yet"
+		return notice.Unknown, "the incident continues"
 	}
-	return notice.None, "no instance was moved or restarted"
+	return notice.None, "there was no move, and no restart after a failure"
 }

@@ -21,12 +21,12 @@ func (rep *Replica) Decision(id forestall.GroupID) (d forestall.Decision, ok boo
 	return d, false
 }
 
-// CurrentSummary returns the summary that a firing alert would get now, if this server leads, and else the stored one.
-func (rep *Replica) CurrentSummary(a forestall.Alert) string {
+// CurrentSummary is alerting.Monitor.CurrentSummary if this server leads. Otherwise it returns the stored summary.
+func (rep *Replica) CurrentSummary(a forestall.Alert) (summary string, holds bool) {
 	if l := rep.leadership.Load(); l != nil {
 		return l.alerts.CurrentSummary(a)
 	}
-	return a.Summary
+	return a.Summary, true
 }
 
 // Traffic returns what the clients of a group have got during the last seconds, or nil. Callers must not change it.

@@ -1,0 +1,70 @@
+package diagnosis
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/forestall/forestall/internal/problem"
+)
+
+// noticeable is the share of failed requests from which they are mentioned first.
+const noticeable = 0.01
+
+// clients answers the first question. It claims only what was measured: outside HTTP, the routers see whether a
+// connection was made, but not the outcome of its queries.
+func (k *group) clients() string {
+	t, what := k.Traffic, "new connections"
+	if k.Spec.Listen.IsHTTP() {
+		what = "requests"
+	}
+	rate, failed := problem.Quantity(t.GetRequests(), "per_second"), t.GetErrors()/max(t.GetRequests(), 1e-9)
+	waiting := ""
+	if t.GetStalled() > 0 {
+		waiting = fmt.Sprintf("; %d wait for an overdue response", t.GetStalled())
+	}
+	switch {
+	case k.Deleting:
+		return "the group is being deleted"
+	case k.Spec.Stopped():
+		return "the group is stopped, as its spec asks"
+	case k.unrouted && !k.down():
+		return "no router is known to accept them"
+	case k.fires(writesWait) && !k.down():
+		return "commits are blocked; reads are not affected"
+	case failed >= 0.995:
+		return fmt.Sprintf("all %s fail (%s)%s", what, rate, waiting)
+	case k.down() && k.faults[0].Kind == problem.CannotWrite:
+		return "writes fail; reads may still work"
+	case failed >= noticeable:
+		return fmt.Sprintf("%s of the %s fail (%s in all)%s", problem.Percent(failed), what, rate, waiting)
+	case k.down():
+		return "no instance serves them" + waiting
+	case slices.ContainsFunc(k.risks, problem.Problem.AtLimit) && !k.Spec.Listen.IsHTTP():
+		return "requests that need more than the limit allows probably fail; the routers do not see those errors"
+	case t.GetRequests() > 0 && k.Spec.Listen.IsHTTP():
+		return "served: " + rate + ", " + errorShare(failed) + k.latency() + waiting
+	case t.GetRequests() > 0:
+		return "new connections succeed (" + rate + "); errors within them are not measured" + waiting
+	case k.serving == 0:
+		return "no instance has started yet"
+	case waiting != "":
+		return "no request completes" + waiting
+	case len(k.faults) > 0:
+		return "not measured; no router has seen " + what + " recently"
+	}
+	return "the checks pass; no router has seen " + what + " recently"
+}
+
+func errorShare(failed float64) string {
+	if failed == 0 {
+		return "no errors"
+	}
+	return problem.Percent(failed) + " errors"
+}
+
+func (k *group) latency() string {
+	if d := k.Traffic.GetLatency().AsDuration(); d > 0 {
+		return ", p95 latency " + problem.Quantity(d.Seconds(), "seconds")
+	}
+	return ""
+}
