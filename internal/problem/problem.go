@@ -27,6 +27,7 @@ const (
 	ProbeFails   Kind = "probe-fails"
 	LosesWork    Kind = "loses-requests"
 	Rejects      Kind = "rejects-requests" // of a kind that it has never served
+	LockWait     Kind = "lock-wait"        // a query has waited Value seconds
 	NotReady     Kind = "not-ready"
 	Failed       Kind = "failed" // there is no current evidence of how
 	Recovering   Kind = "recovering"

@@ -82,6 +82,8 @@ func (p Problem) Predicate() string {
 		return "fails " + Percent(p.Share) + " of its requests" + causes[p.Cause]
 	case Rejects:
 		return "fails requests of a kind that it has never served"
+	case LockWait:
+		return "has a query that has waited at least " + Span(time.Duration(p.Value)*time.Second) + " for a lock, and can block others"
 	case NotReady:
 		return "is not ready" + note
 	case Recovering:
@@ -163,6 +165,8 @@ func (p Problem) Advice() string {
 		return "free or repair the storage of " + p.Subject + " on " + p.Node
 	case Busy:
 		return "check whether it is starting, or busy with a slow command or request"
+	case LockWait:
+		return "end the transaction that holds the lock, or the query that waits; pg_blocking_pids names them"
 	case Rejects:
 		return "check its log and those clients"
 	case SameFault:

@@ -50,6 +50,9 @@ func (k *group) findFaults() {
 			if k.Evidence == nil {
 				continue
 			}
+			if wait, ok := lockWait(k.Evidence, r, k.Spec.Tolerance(), k.Now); ok {
+				lesser = append(lesser, wait)
+			}
 			if risk, ok := Risk(k.Evidence, r, k.policy, k.Now); ok {
 				k.risks = append(k.risks, risk)
 			}

@@ -18,7 +18,7 @@ func repairable(p problem.Problem) bool {
 	case problem.ProbeFails:
 		return p.Cause != problem.ByLoad
 	}
-	return p.Kind != problem.Rejects && p.Kind != problem.NotReporting && p.Kind != problem.Recovering
+	return !slices.Contains([]problem.Kind{problem.Rejects, problem.LockWait, problem.NotReporting, problem.Recovering}, p.Kind)
 }
 
 // repairs returns the steps for the worst fault. It offers only operations that the planner would accept from
