@@ -25,10 +25,10 @@ func Gist(message string) string {
 	return text
 }
 
-// Lead returns the part of a message before the one that it wraps.
-func Lead(message string) string {
-	lead, _, _ := strings.Cut(Gist(message), ": ")
-	return lead
+// Lead returns the first n parts of a nested message.
+func Lead(message string, n int) string {
+	parts := strings.Split(Gist(message), ": ")
+	return strings.Join(parts[:min(n, len(parts))], ": ")
 }
 
 // Wrapped returns the gist of the message that another one wraps.

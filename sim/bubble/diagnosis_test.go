@@ -227,3 +227,21 @@ func TestDiagnosisAndTimelineReportTheLossOfTheOnlyRouter(t *testing.T) {
 		}
 	})
 }
+
+func TestDiagnosisPrefersAFailoverToTheRestartOfAVolatilePrimary(t *testing.T) {
+	inThreeZones(t, func(z *threeZones) {
+		z.spec.Driver, z.spec.Postgres = "redis", nil
+		z.spec.Redis = &forestall.RedisSpec{PasswordFile: "/none", Settings: map[string]string{"appendonly": "no"}}
+		z.Apply(z.spec)
+		z.awaitCopies("east-1", "north-1", "west-1")
+		z.spec.Policy.Autonomy = forestall.Recommend
+		z.Apply(z.spec)
+		z.world.Kill("east-1", z.db().Writer.ID)
+		z.writeFor(20 * time.Second)
+		steps := diagnose(z.Cluster, "db").GetNextSteps()
+		silentLoss := slices.ContainsFunc(steps, func(s *pb.NextStep) bool { return s.GetText() == "restart db-1" })
+		if len(steps) == 0 || steps[0].GetAction() != "failover" || silentLoss {
+			t.Errorf("got %v", steps)
+		}
+	})
+}

@@ -107,13 +107,13 @@ func Of(in Input, g forestall.Group) *forestallpb.Diagnosis {
 	}
 	add(warning, k.risks...)
 	add(warning, k.standbyFaults()...)
+	if p, ok := k.rolledBack(); ok {
+		add(info, p)
+	}
 	for _, a := range alerts {
 		if a.Severity != critical {
 			add(warning, alertProblem(a))
 		}
-	}
-	if p, ok := k.rolledBack(); ok {
-		add(info, p)
 	}
 	if k.op.ID != "" && k.op.Kind != forestall.Drill {
 		out.Severity = worse(out.Severity, info)

@@ -51,6 +51,9 @@ func (k *group) repairs() (all []*step) {
 		case s.GetAction() != string(forestall.Restart) && s.GetCommand() != "" && k.blocksCommits(fault, &d):
 			s.Text += "; commits then wait until another synchronous standby is ready"
 			costly = append(costly, s)
+		case s.GetAction() == string(forestall.Restart) && k.Spec.WithDefaults().Capabilities().Volatile:
+			s.Text += ", which loses the writes since its last snapshot"
+			costly = append(costly, s)
 		case !ok:
 			costly = append(costly, s)
 		case !lossless:

@@ -77,7 +77,7 @@ func (k *group) retries() bool {
 
 func (k *group) afterRollback() string {
 	if _, undone := k.rolledBack(); undone {
-		return "it has returned to the previous release, and will not try this one again"
+		return "it has returned to the previous release"
 	}
 	return ""
 }

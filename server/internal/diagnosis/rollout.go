@@ -25,7 +25,7 @@ func (k *group) rolledBack() (problem.Problem, bool) {
 
 // Verdict describes a rollout that was rolled back.
 func Verdict(op forestall.Operation) problem.Problem {
-	p := problem.Problem{Kind: problem.RolledBack, Subject: release(op), Since: op.EndedAt, Note: problem.Gist(op.Error), Detail: op.Error}
+	p := problem.Problem{Kind: problem.RolledBack, Subject: release(op), Since: op.EndedAt, Note: problem.Lead(op.Error, 2), Detail: op.Error}
 	for _, s := range op.Steps {
 		if percent, err := strconv.Atoi(strings.TrimPrefix(s.Name, "ramp-")); err == nil {
 			p.Share = releaseShare(op, percent)

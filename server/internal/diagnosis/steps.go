@@ -43,15 +43,7 @@ func (k *group) nextSteps() []*step {
 	case k.Recovery != nil:
 		all = append(all, &step{Text: "check what runs, and accept it to resume automation", Command: "forestall group accept " + string(k.id)})
 	case k.failure != nil:
-		const text = "fix what keeps it from starting"
-		if _, kept := k.State.Resource(forestall.ResourceID(k.failure.Subject)); kept {
-			all = append(all, k.readLog(text+"; its log should show that", k.failure.Subject))
-		} else {
-			all = append(all, describeOperation(text+"; the operation has the full error", k.failedStart.ID))
-		}
-		if k.op.ID == "" && !k.retries() {
-			all = append(all, k.repairs()...)
-		}
+		all = k.afterFailedStart()
 	case k.op.ID != "" && k.op.Kind != forestall.Drill && k.op.Kind != forestall.Rollout:
 		if k.Now.Sub(operation.StepStart(k.op)) > k.Spec.Tolerance()+slowStep && k.down() {
 			text := "see why the " + problem.Noun(k.op.Kind) + " is waiting"
@@ -75,6 +67,27 @@ func (k *group) nextSteps() []*step {
 		all = k.housekeeping()
 	}
 	return all[:min(len(all), maxSteps)]
+}
+
+// afterFailedStart returns the steps if an instance could not be started. A repair of another kind comes first.
+func (k *group) afterFailedStart() []*step {
+	const text = "fix what keeps it from starting"
+	fix := k.readLog(text+"; its log should show that", k.failure.Subject)
+	if _, kept := k.State.Resource(forestall.ResourceID(k.failure.Subject)); !kept { // nor is its log
+		fix = &step{Text: text + "; the details have the full error", Command: "forestall group describe " + string(k.id) + " --verbose"}
+	}
+	var repairs []*step
+	if k.op.ID == "" && len(k.faults) > 0 {
+		repairs = slices.DeleteFunc(k.repairs(), func(s *step) bool { return s.GetAction() == "logs" })
+	}
+	others := []string{string(forestall.Failover), string(forestall.Switchover)}
+	switch {
+	case len(repairs) > 0 && slices.Contains(others, repairs[0].GetAction()) && k.failedStart.Kind != forestall.Failover:
+		return slices.Insert(repairs, 1, fix)
+	case k.retries():
+		return []*step{fix}
+	}
+	return append([]*step{fix}, repairs...)
 }
 
 func (k *group) approve() *step {
@@ -165,9 +178,9 @@ func (k *group) preventions() (all []*step) {
 	case k.Decision.Class == "path", k.Decision.Class == "sensor":
 		return []*step{{Text: "check the network and the telemetry of " + risk.Node}}
 	default:
+		leaks := k.Spec.Kind == forestall.Service && risk.When != nil && (strings.HasPrefix(risk.Name, "memory.") || strings.HasPrefix(risk.Name, "files."))
 		for _, kind := range []forestall.OperationKind{forestall.Switchover, forestall.RollingRestart} {
-			inMemory := !strings.Contains(risk.Name, "disk") && !strings.Contains(risk.Name, "inodes") && !strings.HasPrefix(risk.Name, "host.")
-			if d, ok := k.try(scheduler.Request{Kind: kind, Source: source}); ok && (kind == forestall.Switchover || inMemory && risk.When != nil) {
+			if d, ok := k.try(scheduler.Request{Kind: kind, Source: source}); ok && (kind == forestall.Switchover || leaks) {
 				all = append(all, k.start(kind, &d))
 				break
 			}
@@ -217,7 +230,7 @@ func (k *group) housekeeping() (all []*step) {
 	}
 	all = append(all, k.limitSteps()...)
 	if _, undone := k.rolledBack(); undone && len(all) == 0 {
-		all = append(all, describeOperation("fix the release, and roll it out again; the operation shows its checks", k.State.LatestRollout(k.id).ID))
+		all = append(all, describeOperation("read why, and fix the release before you roll it out again", k.State.LatestRollout(k.id).ID))
 	}
 	return all
 }

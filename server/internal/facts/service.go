@@ -66,6 +66,9 @@ func Serves(r *forestall.Resource, seen *Observation, now time.Time) (serves boo
 	case seen.Service.MoveHelps:
 		return false, as(problem.LosesWork)
 	case is.Reach == Isolated, seen.Unreachable && worksLocally:
+		if is.Down() { // it worked locally until a moment ago
+			return seen.ClientsServed, FailureOf(r, seen, now)
+		}
 		return seen.ClientsServed, as(problem.Isolated)
 	case r.Health == forestall.HealthFailed:
 		return seen.ClientsServed && !is.Losing && is.Runs() && !is.Down() && !is.Failing(), FailureOf(r, seen, now)

@@ -43,7 +43,9 @@ func (r *record) addAlerts() {
 		switch {
 		case a.Group != r.Group.Spec.ID && (a.Group != "" || !nodes[a.Node]), a.Since.Before(r.Group.CreatedAt):
 		case known:
-			first[i].Ended = cmp.Or(a.Ended, first[i].Ended)
+			if first[i].Ended = cmp.Or(a.Ended, first[i].Ended); a.Name == "GroupDown" && a.Summary != first[i].Summary {
+				r.causes = append(r.causes, cause{a.Since, updatedAlert, problem.Gist(a.Summary)})
+			}
 		default:
 			index[occurrence{a.Key(), a.Since.UnixNano()}], first = len(first), append(first, a)
 		}

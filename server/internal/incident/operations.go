@@ -29,6 +29,11 @@ func (r *record) addDecisions() {
 			r.periods = append(r.periods, period{p.Since, d.At, precedes})
 		}
 		e := entry{at: d.At, kind: "decision", severity: warning, detail: d.Reason}
+		for _, m := range r.failed { // a decision has the time at which its pass began, which is before that pass's commits
+			if m.ID == d.Source && m.HealthSince.After(d.At) && m.HealthSince.Sub(d.At) < time.Second {
+				e.at = m.HealthSince
+			}
+		}
 		switch kind, veto := problem.Recommended(&d), d.Vetoed(); {
 		case d.Operation != "": // the operation has its own entry
 			continue

@@ -40,6 +40,7 @@ type cause struct {
 const (
 	lostHost = iota // this becomes known only after the failure
 	confirmedFault
+	updatedAlert // its summary was replaced once more was known
 	anyFault
 	fromAlert
 	forecast
@@ -92,7 +93,7 @@ func (r *record) addHealth(e forestall.Event, m *forestall.Resource, wasUnhealth
 	planned := m.Claim != "" || m.Stopped || !m.IsActive() && m.Role != forestall.RoleStandby
 	changed, why := entry{at: e.At, kind: "warning", severity: warning, detail: m.Reason}, problem.Gist(m.Reason)
 	if m.Code == "" { // the rest is a probe's or a driver's message
-		why = problem.Lead(m.Reason)
+		why = problem.Lead(m.Reason, 1)
 	}
 	switch {
 	case m.Health == forestall.Healthy && wasUnhealthy:
