@@ -59,7 +59,7 @@ func within(a, b, limit float64) bool { return math.Abs(a-b) <= tolerance*limit 
 
 // sameVerdict compares two items of one signal, except for their time, measure, limit and reason.
 func sameVerdict(a, b *forestall.Evidence) bool {
-	return a.Value == b.Value && a.Hard == b.Hard && a.PassedBefore == b.PassedBefore && a.Failure == b.Failure && a.Cause == b.Cause && a.Unit == b.Unit && a.TTL == b.TTL &&
+	return a.Value == b.Value && a.Hard == b.Hard && a.PassedBefore == b.PassedBefore && a.Failure == b.Failure && a.Status == b.Status && a.Cause == b.Cause && a.Unit == b.Unit && a.TTL == b.TTL &&
 		samePointee(a.ToLimit, b.ToLimit) && a.PaceSeconds == b.PaceSeconds && slices.Equal(a.Signals, b.Signals) && slices.Equal(a.History, b.History)
 }
 
