@@ -13398,6 +13398,7 @@ type ClientTraffic struct {
 	Errors        float64                `protobuf:"fixed64,2,opt,name=errors,proto3" json:"errors,omitempty"`     // failed requests per second
 	Stalled       int32                  `protobuf:"varint,3,opt,name=stalled,proto3" json:"stalled,omitempty"`    // open requests whose response is overdue
 	Latency       *durationpb.Duration   `protobuf:"bytes,4,opt,name=latency,proto3" json:"latency,omitempty"`     // the 95th percentile of the slowest instance
+	Rejected      float64                `protobuf:"fixed64,5,opt,name=rejected,proto3" json:"rejected,omitempty"` // 4xx responses per second
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -13458,6 +13459,13 @@ func (x *ClientTraffic) GetLatency() *durationpb.Duration {
 		return x.Latency
 	}
 	return nil
+}
+
+func (x *ClientTraffic) GetRejected() float64 {
+	if x != nil {
+		return x.Rejected
+	}
+	return 0
 }
 
 var File_forestall_v1_types_proto protoreflect.FileDescriptor
@@ -14858,12 +14866,13 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\acommand\x18\x02 \x01(\tR\acommand\x12\x16\n" +
 	"\x06action\x18\x03 \x01(\tR\x06action\x12\x18\n" +
 	"\asubject\x18\x04 \x01(\tR\asubject\x12\x14\n" +
-	"\x05guard\x18\x05 \x01(\tR\x05guard\"\x92\x01\n" +
+	"\x05guard\x18\x05 \x01(\tR\x05guard\"\xae\x01\n" +
 	"\rClientTraffic\x12\x1a\n" +
 	"\brequests\x18\x01 \x01(\x01R\brequests\x12\x16\n" +
 	"\x06errors\x18\x02 \x01(\x01R\x06errors\x12\x18\n" +
 	"\astalled\x18\x03 \x01(\x05R\astalled\x123\n" +
-	"\alatency\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\alatencyB0Z.github.com/forestall/forestall/api/forestallpbb\x06proto3"
+	"\alatency\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\alatency\x12\x1a\n" +
+	"\brejected\x18\x05 \x01(\x01R\brejectedB0Z.github.com/forestall/forestall/api/forestallpbb\x06proto3"
 
 var (
 	file_forestall_v1_types_proto_rawDescOnce sync.Once

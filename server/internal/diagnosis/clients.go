@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/internal/problem"
 )
 
@@ -13,8 +14,8 @@ const noticeable = 0.01
 // clients answers the first question. It claims only what was measured: outside HTTP, the routers see whether a
 // connection was made, but not the outcome of its queries.
 func (k *group) clients() string {
-	t, what := k.Traffic, "new connections"
-	if k.Spec.Listen.IsHTTP() {
+	t, what, isHTTP := k.Traffic, "new connections", CountsRequests(&k.Group)
+	if isHTTP {
 		what = "requests"
 	}
 	rate, failed := problem.Quantity(t.GetRequests(), "per_second"), t.GetErrors()/max(t.GetRequests(), 1e-9)
@@ -39,10 +40,10 @@ func (k *group) clients() string {
 		return fmt.Sprintf("%s of the %s fail (%s in all)%s", problem.Percent(failed), what, rate, waiting)
 	case k.down():
 		return "no instance serves them" + waiting
-	case slices.ContainsFunc(k.risks, problem.Problem.AtLimit) && !k.Spec.Listen.IsHTTP():
+	case slices.ContainsFunc(k.risks, problem.Problem.AtLimit) && !isHTTP:
 		return "requests that need more than the limit allows probably fail; the routers do not see those errors"
-	case t.GetRequests() > 0 && k.Spec.Listen.IsHTTP():
-		return "served: " + rate + ", " + errorShare(failed) + k.latency() + waiting
+	case t.GetRequests() > 0 && isHTTP:
+		return "served: " + rate + ", " + errorShare(failed) + k.rejections() + k.latency() + waiting
 	case t.GetRequests() > 0:
 		return "new connections succeed (" + rate + "); errors within them are not measured" + waiting
 	case k.serving == 0:
@@ -53,6 +54,16 @@ func (k *group) clients() string {
 		return "not measured; no router has seen " + what + " recently"
 	}
 	return "the checks pass; no router has seen " + what + " recently"
+}
+
+// CountsRequests reports whether the routers of g see its requests. The route also has a protocol that the probes imply.
+func CountsRequests(g *forestall.Group) bool { return g.Route.Listen.IsHTTP() || g.Spec.Listen.IsHTTP() }
+
+func (k *group) rejections() string {
+	if t := k.Traffic; t.GetRejected() > 0 {
+		return ", " + problem.Percent(t.GetRejected()/t.GetRequests()) + " 4xx"
+	}
+	return ""
 }
 
 func errorShare(failed float64) string {

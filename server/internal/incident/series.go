@@ -9,6 +9,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/internal/problem"
+	"github.com/forestall/forestall/server/internal/diagnosis"
 	"github.com/forestall/forestall/server/internal/history"
 )
 
@@ -93,7 +94,7 @@ func (r *record) addOutages() {
 
 // counted names what the routers count as a request.
 func (r *record) counted() string {
-	if r.Group.Spec.Listen.IsHTTP() {
+	if diagnosis.CountsRequests(&r.Group) {
 		return "requests"
 	}
 	return "new connections"

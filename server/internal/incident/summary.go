@@ -7,6 +7,7 @@ import (
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/server/internal/diagnosis"
 	"github.com/forestall/forestall/server/internal/history"
 	"github.com/forestall/forestall/server/internal/notice"
 )
@@ -52,7 +53,7 @@ func (r *record) impact(p period) (text string, failed float64) {
 	case failed > 0:
 		parts = append(parts, r.counted()+": "+failures(failed, worst, coarse))
 	case len(parts) > 0:
-	case measured && r.Group.Spec.Listen.IsHTTP():
+	case measured && diagnosis.CountsRequests(&r.Group):
 		parts = append(parts, "the routers counted no noticeable share of failed requests")
 	default:
 		parts = append(parts, "failed requests were not measured")
