@@ -56,8 +56,10 @@ func (k *group) clients() string {
 	return "the checks pass; no router has seen " + what + " recently"
 }
 
-// CountsRequests reports whether the routers of g see its requests. The route also has a protocol that the probes imply.
-func CountsRequests(g *forestall.Group) bool { return g.Route.Listen.IsHTTP() || g.Spec.Listen.IsHTTP() }
+// CountsRequests reports whether the routers of g see its requests. They also do if a probe implies gRPC.
+func CountsRequests(g *forestall.Group) bool {
+	return g.Spec.Listen.IsHTTP() || g.Route.Listen.Protocol == forestall.ProtocolDetect
+}
 
 func (k *group) rejections() string {
 	if t := k.Traffic; t.GetRejected() > 0 {
