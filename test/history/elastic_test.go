@@ -57,6 +57,7 @@ func TestElasticPoolKeepsConnectionsUntilCommitSucceeds(t *testing.T) {
 		}
 		for seq := range int64(limit + 1) {
 			go c.writeOne(p, seq)
+			synctest.Wait() // otherwise the rejected writer can take another's connection, and stop logging in
 		}
 		expect("while commits wait", limit, 0)
 		if rejected.Load() < 2 {
