@@ -19,7 +19,9 @@ func hideHostCulprits(m proto.Message) {
 	}
 	switch m := m.(type) {
 	case *forestallpb.Alert:
-		m.Summary = cut(m.GetSummary())
+		m.Summary, m.Current = cut(m.GetSummary()), cut(m.GetCurrent())
+	case *forestallpb.Problem:
+		m.Headline = cut(m.GetHeadline())
 	case *forestallpb.GetStatusResponse:
 		for i, text := range m.GetAlerts() {
 			m.Alerts[i] = cut(text)

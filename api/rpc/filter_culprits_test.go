@@ -37,3 +37,13 @@ func TestLimitedRoleSeesNoPathsOfOthers(t *testing.T) {
 		}
 	}
 }
+
+func TestCurrentSummariesHideTheCulpritsOfOtherGroups(t *testing.T) {
+	const summary = "full" + culprit.OnHost + "file /secret"
+	alert, found := &forestallpb.Alert{Current: summary}, &forestallpb.Problem{Headline: summary}
+	hideHostCulprits(alert)
+	hideHostCulprits(found)
+	if alert.GetCurrent() != "full" || found.GetHeadline() != "full" {
+		t.Errorf("got %q and %q", alert.GetCurrent(), found.GetHeadline())
+	}
+}

@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"encoding/json"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/culprit"
 	"github.com/forestall/forestall/internal/problem"
 	"github.com/forestall/forestall/server/fsm"
 )
@@ -20,7 +22,7 @@ var alertRoles = map[string]role{
 // redundant lists the alerts that only repeat a decision, or follow from a fault.
 var redundant = []string{"Recommendation", "GroupUnprotected", "SeriesMissing"}
 
-// addAlerts adds the alerts of the group and of its nodes. The state keeps a resolved one only briefly, but keeps it
+// addAlerts adds the alerts of the group, and AgentSilent for its nodes. The state keeps a resolved one only briefly, but keeps it
 // when the events are lost.
 func (r *record) addAlerts() {
 	var all []forestall.Alert
@@ -39,9 +41,10 @@ func (r *record) addAlerts() {
 	var first []forestall.Alert
 	index := map[occurrence]int{}
 	for _, a := range append(all, r.State.Alerts()...) {
+		a.Summary, _, _ = strings.Cut(a.Summary, culprit.OnHost) // those may belong to other groups
 		i, known := index[occurrence{a.Key(), a.Since.UnixNano()}]
 		switch {
-		case a.Group != r.Group.Spec.ID && (a.Group != "" || !nodes[a.Node]), a.Since.Before(r.Group.CreatedAt):
+		case a.Group != r.Group.Spec.ID && (a.Group != "" || !nodes[a.Node] || a.Name != "AgentSilent"), a.Since.Before(r.Group.CreatedAt):
 		case known:
 			if first[i].Ended = cmp.Or(a.Ended, first[i].Ended); a.Name == "GroupDown" && a.Summary != first[i].Summary {
 				r.causes = append(r.causes, cause{a.Since, updatedAlert, problem.Gist(a.Summary)})
