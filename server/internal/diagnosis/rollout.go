@@ -17,7 +17,7 @@ const shownFor = 24 * time.Hour
 // rolledBack returns the verdict on the latest rollout, if that was recently rolled back.
 func (k *group) rolledBack() (problem.Problem, bool) {
 	op := k.State.LatestRollout(k.id)
-	if op.State != forestall.Undone && op.State != forestall.FailedOperation || k.Now.Sub(op.EndedAt) > shownFor {
+	if op.State != forestall.Undone || k.Now.Sub(op.EndedAt) > shownFor {
 		return problem.Problem{}, false
 	}
 	return Verdict(op), true

@@ -123,7 +123,7 @@ func (r *record) addEnd(op forestall.Operation, span *period) {
 		end.severity, end.text = info, noun+" succeeded"
 	case op.State == forestall.Cancelled:
 		end.text = noun + " was cancelled"
-	case op.Kind == forestall.Rollout:
+	case op.Kind == forestall.Rollout && op.State == forestall.Undone:
 		verdict := diagnosis.Verdict(op).Sentence(op.EndedAt)
 		end.text, span.role, r.causes = problem.Capitalize(verdict), opens, append(r.causes, cause{op.EndedAt, anyFault, verdict})
 	default:
