@@ -67,13 +67,16 @@ func toRefusal(err error) *refusal {
 			break
 		}
 	}
-	if r.code == "" {
-		panic(fmt.Sprintf("fsm: refusal without a sentinel: %v", err))
-	}
 	if fs, ok := errors.AsType[forestall.FieldErrors](err); ok {
 		r.fields = fs
 	} else if f, ok := errors.AsType[*forestall.FieldError](err); ok {
 		r.fields = forestall.FieldErrors{f}
+	}
+	if r.code == "" && len(r.fields) > 0 { // the result of a Validate method
+		r.code = "invalid"
+	}
+	if r.code == "" {
+		panic(fmt.Sprintf("fsm: refusal without a sentinel: %v", err))
 	}
 	return r
 }
