@@ -110,7 +110,9 @@ func (l *learner) measure(now time.Time) {
 	asked := (l.asked.sum - 2*math.Sqrt(l.asked.sum)) / l.asked.seconds // less what may be chance
 	// The highest rate ever may have consisted of cheap requests, so a rise above the recent one counts too.
 	demanding := asked > min(1.05*l.Served, 1.5*cmp.Or(l.rate(), l.Served)) || l.Rate > 0 && (asked > l.Rate || l.queues && l.asked.rate() >= 0.9*l.Rate)
-	working := (l.queues || l.sheds) && l.peak >= 0.8*l.rate() && l.done.sum > 0
+	// Fast errors also raise the rate of clients that wait for each response. An instance that sheds load keeps its throughput.
+	sheds := l.sheds && l.done.seconds >= strainMemory.Seconds() && l.done.rate() >= 0.8*l.rate()
+	working := (l.queues && l.peak >= 0.8*l.rate() || sheds) && l.done.sum > 0
 	if l.byDemand = l.byDemand || demanding && working && l.Reduced == 0; l.byDemand && working && l.freshAt.IsZero() && !l.lowered {
 		l.Rate, l.Basis, l.MeasuredAt = l.throughput(), ByOverload, now
 	}

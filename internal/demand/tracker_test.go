@@ -244,3 +244,15 @@ func TestErrorsAtAnUnchangedRateAreNoOverload(t *testing.T) {
 		t.Errorf("overloaded for %s, with %+v", lasted, tracker.State().Capacity)
 	}
 }
+
+func TestFastErrorsThatSpeedUpTheClientsAreNoOverload(t *testing.T) {
+	for _, done := range []float64{0, 5, 50} {
+		tracker := NewTracker(State{})
+		observeFor(tracker, time.Minute, Instance{Asked: 100, Done: 100})
+		observeFor(tracker, 2*time.Second, Instance{Asked: 300, Done: 90, Errors: 210})
+		observeFor(tracker, 12*time.Second, Instance{Asked: 900, Done: done, Errors: 900 - done})
+		if lasted, _ := tracker.Overload(); lasted > 0 || tracker.State().Capacity.Basis == ByOverload {
+			t.Errorf("with %g successes per second: overloaded for %s, with %+v", done, lasted, tracker.State().Capacity)
+		}
+	}
+}
