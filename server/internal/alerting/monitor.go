@@ -14,8 +14,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/problem"
 	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/diagnosis"
 	"github.com/forestall/forestall/server/internal/forecasts"
 	"github.com/forestall/forestall/server/internal/groupstatus"
 	"github.com/forestall/forestall/server/internal/keptfiles"
@@ -142,6 +144,9 @@ func (m *Monitor) conditions(s fsm.State, servers ServerHealth, now time.Time) (
 	current := ruleInput{
 		state: s, groups: groups, view: v, decisions: decisions, routes: m.cfg.Evidence.RouteFaults(now), clocks: servers.Clocks, leader: servers.Leader,
 		quorumAtRisk: servers.QuorumAtRisk, host: m.cfg.Evidence.Host, flush: m.cfg.Evidence.Flush, confirmed: m.cfg.Evidence.Confirmed, held: m.pendingSince, now: now,
+		risk: func(r *forestall.Resource, p forestall.Policy) (problem.Problem, bool) {
+			return diagnosis.Risk(m.cfg.Evidence, r, p, now)
+		},
 	}.alerts()
 	m.clear.note(current)
 	return current, len(groups)

@@ -93,6 +93,11 @@ func (in ruleInput) notAverted(d forestall.Decision) string {
 		risk := problem.Problem{
 			Kind: problem.Forecast, Subject: string(r.ID), Probability: float64(s.Permille) / 1000, Within: cmp.Or(s.LongHorizon, policy.Horizon).D(), Note: problem.Gist(s.Why),
 		}
+		if in.risk != nil {
+			if dated, ok := in.risk(&r, policy); ok {
+				risk = dated
+			}
+		}
 		return fmt.Sprintf("%s; no move can avert that: %.800s", risk.Sentence(in.now), d.Reason)
 	}
 	return ""

@@ -1,10 +1,12 @@
 package alerting
 
 import (
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/problem"
 	"github.com/forestall/forestall/server/internal/statetest"
 	"github.com/forestall/forestall/server/scheduler"
 )
@@ -31,6 +33,19 @@ func TestFailureNotAvertedAlert(t *testing.T) {
 		if got := p.predictionAlerts(); (len(got) == 1) != tt.fires {
 			t.Errorf("%s: %v", name, got)
 		}
+	}
+}
+
+func TestFailureNotAvertedGivesTheTimeLeft(t *testing.T) {
+	in := ruleInput{state: statetest.Build(t, statetest.Serving()...), now: statetest.Noon}
+	in.view.Scores = map[forestall.ResourceID]scheduler.Score{"shop-1": {Permille: 900, Cause: forestall.CauseWorkload, At: in.now}}
+	in.risk = func(r *forestall.Resource, _ forestall.Policy) (problem.Problem, bool) {
+		left := forestall.Duration(2 * time.Minute)
+		when := &forestall.Forecast{Lower: left, Median: left, Upper: left}
+		return problem.Problem{Kind: problem.Forecast, Subject: string(r.ID), Name: "connections.used", Value: 80, Limit: 100, When: when}, true
+	}
+	if got := in.notAverted(forestall.Decision{Group: "shop", Class: "workload"}); !strings.Contains(got, "in about 2 min; no move") {
+		t.Errorf("got %q", got)
 	}
 }
 

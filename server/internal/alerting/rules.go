@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/problem"
 	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/upgrades"
@@ -42,6 +43,8 @@ type ruleInput struct {
 	confirmed    func(forestall.ResourceID) time.Time      // likewise
 	held         map[string]time.Time                      // the conditions that held in the last scan, by alert key
 	now          time.Time
+	// risk returns the forecast for a resource, with its date. It is nil if only the scores are known.
+	risk func(*forestall.Resource, forestall.Policy) (problem.Problem, bool)
 }
 
 // progress returns the flush progress of a standby. One that is no longer reported keeps
