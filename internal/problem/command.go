@@ -38,7 +38,7 @@ func RecommendedCommand(d *forestall.Decision) string {
 	case forestall.Deprovision:
 		return StartCommand(kind, d.Group) + " " + string(d.Destination)
 	case forestall.PreProvision:
-		return StartCommand(kind, d.Group) + prefixed(" --environment ", string(d.Environment))
+		return StartCommand(kind, d.Group) + Prefixed(" --environment ", string(d.Environment))
 	case forestall.Remedy:
 		if d.Source == "" {
 			return StartCommand(kind, d.Group) + " --signal " + d.Signal + " --node " + string(d.Node)

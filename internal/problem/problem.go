@@ -36,7 +36,8 @@ const (
 // Faults of a group.
 const (
 	NoInstance      Kind = "no-instance"
-	SameFault       Kind = "same-fault" // Value instances have it
+	SameFault       Kind = "same-fault"      // Value instances have it
+	FailedRequests  Kind = "failed-requests" // Share of them, without a fault that explains it
 	DependencyDown  Kind = "dependency-down"
 	RouteFails      Kind = "route-fails" // the router on Node cannot serve the group's address
 	RouterLost      Kind = "router-lost"

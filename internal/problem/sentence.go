@@ -37,6 +37,8 @@ func (p Problem) Sentence(now time.Time) string {
 		return fmt.Sprintf("host %s does not report, so the state of %s is unknown", p.Node, p.Subject)
 	case SameFault:
 		return "every instance fails in the same way, which points to a dependency or the release"
+	case FailedRequests:
+		return "unknown: the health checks pass, and no single instance is at fault"
 	case RouteFails:
 		return fmt.Sprintf("node %s cannot serve the route: %s", p.Node, p.Note)
 	case RouterLost:
@@ -103,7 +105,7 @@ func (p Problem) probeFailure() string {
 		return "cannot be reached"
 	case forestall.ProbeRefused:
 		return "refuses connections"
-	case forestall.ProbeNoResponse, "":
+	case forestall.ProbeNoResponse:
 		return "hangs: it accepts connections, but does not respond"
 	case forestall.ProbeNoSession:
 		return "accepts no new session" + inParentheses(p.Note)
@@ -126,7 +128,7 @@ var causes = map[Cause]string{
 func (p Problem) forecast() string {
 	risk := fmt.Sprintf("%s is %s likely to fail within %s", p.Subject, Percent(p.Probability), Span(p.Within))
 	if p.When == nil || p.Limit <= 0 {
-		return risk + prefixed(": ", p.Note)
+		return risk + Prefixed(": ", p.Note)
 	}
 	used := fmt.Sprintf("%s is at %s of %s", SeriesName(p.Name), Quantity(p.Value, p.Unit), Quantity(p.Limit, p.Unit))
 	if p.AtLimit() {
@@ -139,11 +141,11 @@ func (p Problem) forecast() string {
 func (p Problem) AtLimit() bool { return p.When != nil && p.Limit > 0 && p.When.Upper <= 0 }
 
 func (p Problem) verdict() string {
-	text := "the rollout" + prefixed(" of ", p.Subject) + " was rolled back"
+	text := "the rollout" + Prefixed(" of ", p.Subject) + " was rolled back"
 	if p.Share > 0 {
 		text += " at " + Percent(p.Share) + " of the traffic"
 	}
-	return text + prefixed(": ", p.Note)
+	return text + Prefixed(": ", p.Note)
 }
 
 // Advice returns what an operator should check if no operation ends the fault, or "".
@@ -167,6 +169,8 @@ func (p Problem) Advice() string {
 		return "check whether it is starting, or busy with a slow command or request"
 	case LockWait:
 		return "end the transaction that holds the lock, or the query that waits; pg_blocking_pids names them"
+	case FailedRequests:
+		return "find the failing requests in the log, and check the dependencies and the last release"
 	case Rejects:
 		return "check its log and those clients"
 	case SameFault:
@@ -215,7 +219,8 @@ func inParentheses(text string) string {
 	return " (" + text + ")"
 }
 
-func prefixed(prefix, text string) string {
+// Prefixed returns text after prefix, or "" if text is empty.
+func Prefixed(prefix, text string) string {
 	if text == "" {
 		return ""
 	}

@@ -136,5 +136,5 @@ func SeriesName(signal string) string {
 	if ofHost && path == "" {
 		return name + " on the host"
 	}
-	return name + prefixed(" in ", path)
+	return name + Prefixed(" in ", path)
 }

@@ -3,13 +3,36 @@ package diagnosis
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/internal/problem"
 )
 
-// noticeable is the share of failed requests from which they are mentioned first.
-const noticeable = 0.01
+const (
+	// noticeable is the share of failed requests from which they are mentioned first.
+	noticeable = 0.01
+	// FailingShare is the share of failed requests that is a problem, if there are at least FewestFailed of them.
+	FailingShare, FewestFailed = 0.02, 5
+	// trafficSpan is how far back the rates of Input.Traffic reach.
+	trafficSpan = 10 * time.Second
+)
+
+// unexplainedFailures returns the failed requests as a problem, or nil if they are few or have a known cause. That
+// includes an operation that has just ended an outage.
+func (k *group) unexplainedFailures() *problem.Problem {
+	failed := k.Traffic.GetErrors()
+	share := failed / max(k.Traffic.GetRequests(), 1e-9)
+	if share < FailingShare || failed*trafficSpan.Seconds() < FewestFailed || len(k.causes()) > 0 || k.fires(overloaded) || k.fires(writesWait) {
+		return nil
+	}
+	for op := range k.State.History(k.id) {
+		if op.Kind != forestall.Drill && (!op.State.Final() || k.Now.Sub(op.EndedAt) < trafficSpan+2*time.Second) {
+			return nil
+		}
+	}
+	return &problem.Problem{Kind: problem.FailedRequests, Subject: string(k.id), Share: share}
+}
 
 // clients answers the first question. It claims only what was measured: outside HTTP, the routers see whether a
 // connection was made, but not the outcome of its queries.

@@ -20,6 +20,7 @@ type Evidence interface {
 	Score(forestall.ResourceID, time.Time) (forestall.FailureScore, bool)
 	Evidence(forestall.ResourceID) []forestall.Evidence
 	Waiting(forestall.OperationID) string
+	Routers(forestall.GroupID) map[forestall.NodeID]forestall.RouterStatus
 }
 
 // Input is what a diagnosis is derived from.
@@ -61,6 +62,7 @@ type group struct {
 	failedStart     forestall.Operation // that attempt
 	risks           []problem.Problem
 	routes          []problem.Problem // of its routers
+	unexplained     *problem.Problem  // failed requests, if there is no other problem that clients notice
 	unrouted        bool              // no router is known to work
 }
 
@@ -81,6 +83,7 @@ func examine(in Input, g forestall.Group) *group {
 	if !g.Deleting && !g.Spec.Stopped() {
 		k.shared = k.sharedCause()
 		k.findRouteFaults()
+		k.unexplained = k.unexplainedFailures()
 	}
 	return k
 }
@@ -91,11 +94,11 @@ func Of(in Input, g forestall.Group) *forestallpb.Diagnosis {
 	out := &forestallpb.Diagnosis{Clients: k.clients(), Traffic: in.Traffic, Rollout: k.rolloutState()}
 	add := func(severity string, all ...problem.Problem) {
 		for _, p := range all {
-			out.Problems, out.Severity = append(out.Problems, Message(p, in.Now)), worse(out.Severity, severity)
+			out.Problems, out.Severity = append(out.Problems, message(p, in.Now)), worse(out.Severity, severity)
 		}
 	}
 	severity := warning
-	if k.down() || k.unrouted {
+	if k.down() || k.unrouted || k.unexplained != nil && k.unexplained.Share >= 0.5 {
 		severity = critical
 	}
 	add(severity, k.causes()...)
@@ -129,8 +132,8 @@ func worse(a, b string) string {
 	return order[max(slices.Index(order, a), slices.Index(order, b))]
 }
 
-// Message converts p to its API message.
-func Message(p problem.Problem, now time.Time) *forestallpb.Problem {
+// message converts p to its API message.
+func message(p problem.Problem, now time.Time) *forestallpb.Problem {
 	return &forestallpb.Problem{
 		Kind: string(p.Kind), Subject: p.Subject, Node: p.Node, Name: p.Name, Since: convert.Time(p.Since), Values: p.Values(), Unit: p.Unit,
 		Headline: p.Headline(now), Detail: p.Detail, Output: p.Output(),

@@ -153,8 +153,10 @@ func (k *group) causes() (all []problem.Problem) {
 		}
 		all = append(all, p)
 	}
-	if k.failure != nil {
-		all = append(all, *k.failure)
+	for _, p := range []*problem.Problem{k.failure, k.unexplained} {
+		if p != nil {
+			all = append(all, *p)
+		}
 	}
 	return append(all, k.routes...)
 }

@@ -46,6 +46,8 @@ func (k *group) response() string {
 		return k.progress()
 	case k.Recovery != nil:
 		return "nothing: automation is suspended after a restore of the cluster state"
+	case k.unexplained != nil && !k.troubled():
+		return "it only reports this, because a restart or a move is not known to help"
 	case !k.troubled() && !k.fires(writesWait) && !k.fires(noStandbyReady) && len(k.standbyFaults()) == 0:
 		return k.afterRollback()
 	case d.Operation != "":
@@ -156,15 +158,15 @@ func Describe(op forestall.Operation) string {
 		if slices.ContainsFunc(op.Steps, func(s forestall.StepRecord) bool { return s.Name == "rejoin" }) {
 			return "the rejoin of " + string(op.Destination) + " as a standby"
 		}
-		return "the start of " + cmp.Or(string(op.Destination), "an instance") + prefixed(" on ", where)
+		return "the start of " + cmp.Or(string(op.Destination), "an instance") + problem.Prefixed(" on ", where)
 	case forestall.Rollout:
-		return "the rollout" + prefixed(" of ", release(op))
+		return "the rollout" + problem.Prefixed(" of ", release(op))
 	case forestall.Deprovision, forestall.Drill:
-		return "the " + noun + prefixed(" of ", string(op.Destination))
+		return "the " + noun + problem.Prefixed(" of ", string(op.Destination))
 	case forestall.Failover, forestall.Switchover, forestall.Failback, forestall.Migrate:
-		return article(noun) + prefixed(" from ", string(op.Source)) + prefixed(" to ", cmp.Or(string(op.Destination), where))
+		return article(noun) + problem.Prefixed(" from ", string(op.Source)) + problem.Prefixed(" to ", cmp.Or(string(op.Destination), where))
 	}
-	return article(noun) + prefixed(" of ", string(op.Source))
+	return article(noun) + problem.Prefixed(" of ", string(op.Source))
 }
 
 func article(noun string) string {
@@ -172,11 +174,4 @@ func article(noun string) string {
 		return "an " + noun
 	}
 	return "a " + noun
-}
-
-func prefixed(prefix, text string) string {
-	if text == "" {
-		return ""
-	}
-	return prefix + text
 }

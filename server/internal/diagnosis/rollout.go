@@ -3,6 +3,7 @@ package diagnosis
 import (
 	"cmp"
 	"fmt"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -23,9 +24,13 @@ func (k *group) rolledBack() (problem.Problem, bool) {
 	return Verdict(op), true
 }
 
+// instanceShare begins the error of a rollout. It is the share of one instance's traffic, not of the group's.
+var instanceShare = regexp.MustCompile(`^at \d+ %: (fail: )?`)
+
 // Verdict describes a rollout that was rolled back.
 func Verdict(op forestall.Operation) problem.Problem {
-	p := problem.Problem{Kind: problem.RolledBack, Subject: release(op), Since: op.EndedAt, Note: problem.Lead(op.Error, 2), Detail: op.Error}
+	why := problem.Lead(instanceShare.ReplaceAllString(op.Error, ""), 2)
+	p := problem.Problem{Kind: problem.RolledBack, Subject: release(op), Since: op.EndedAt, Note: why, Detail: op.Error}
 	for _, s := range op.Steps {
 		if percent, err := strconv.Atoi(strings.TrimPrefix(s.Name, "ramp-")); err == nil {
 			p.Share = releaseShare(op, percent)

@@ -63,6 +63,9 @@ func (k *group) nextSteps() []*step {
 	case len(k.risks) > 0:
 		all = k.preventions()
 	}
+	if k.unexplained != nil {
+		all = append(all, k.readLog(k.unexplained.Advice(), ""))
+	}
 	if len(all) == 0 && k.op.ID == "" {
 		all = k.housekeeping()
 	}
@@ -140,7 +143,7 @@ func (k *group) recommendation() *step {
 	kind := problem.Recommended(&k.Decision)
 	s := &step{Text: "start " + Describe(Planned(&k.Decision)), Command: problem.RecommendedCommand(&k.Decision), Action: string(kind)}
 	if kind == forestall.PreProvision {
-		s.Text = "add a standby" + prefixed(" in ", string(k.Decision.Environment))
+		s.Text = "add a standby" + problem.Prefixed(" in ", string(k.Decision.Environment))
 		if k.troubled() {
 			s.Text += ", and then move the group to it"
 		}

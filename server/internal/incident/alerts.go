@@ -58,7 +58,7 @@ func (r *record) addAlerts() {
 		if !slices.Contains(redundant, a.Name) {
 			r.add(entry{at: a.Since, kind: "alert", severity: a.Severity, text: a.Name + " fired: " + summary, detail: a.Summary})
 			if !a.Ended.IsZero() {
-				r.add(entry{at: a.Ended, kind: "recovery", severity: info, text: a.Name + " was resolved" + prefixed(" for ", string(a.Node))})
+				r.add(entry{at: a.Ended, kind: "recovery", severity: info, text: a.Name + " was resolved" + problem.Prefixed(" for ", string(a.Node))})
 			}
 		}
 		switch span := (period{from: a.Since, to: a.Ended}); a.Name {

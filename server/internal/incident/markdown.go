@@ -24,7 +24,7 @@ func markdown(in *forestallpb.Incident) string {
 		{"Ended", ended},
 		{"Clients", in.GetImpact()},
 		{"Cause", in.GetCause()},
-		{"Data loss", in.GetDataLoss() + prefixed(": ", in.GetDataLossDetail())},
+		{"Data loss", in.GetDataLoss() + problem.Prefixed(": ", in.GetDataLossDetail())},
 		{"Gaps", in.GetGaps()},
 	} {
 		if fact[1] != "" {

@@ -94,7 +94,7 @@ func (r *record) addOperation(op forestall.Operation) {
 	case op.RequestedBy != fsm.ActorPlanner:
 		text = op.RequestedBy + began
 	case op.ApprovedBy != "" || op.State == forestall.AwaitingApproval:
-		text = "Forestall proposed " + diagnosis.Describe(op) + prefixed(", which was approved by ", op.ApprovedBy)
+		text = "Forestall proposed " + diagnosis.Describe(op) + problem.Prefixed(", which was approved by ", op.ApprovedBy)
 	}
 	if troubled && span.role == opens && op.RequestedBy == fsm.ActorPlanner {
 		text += ", because " + p.Sentence(d.At)

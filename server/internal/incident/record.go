@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
@@ -109,11 +108,4 @@ func (r *record) addHealth(e forestall.Event, m *forestall.Resource, wasUnhealth
 		r.periods = append(r.periods, period{e.At, e.At, precedes})
 	}
 	r.add(changed)
-}
-
-func prefixed(prefix, text string) string {
-	if strings.TrimSpace(text) == "" {
-		return ""
-	}
-	return prefix + text
 }

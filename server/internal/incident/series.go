@@ -52,12 +52,8 @@ type outage struct {
 	coarse        bool    // failed is an upper bound, because a long interval holds its highest rate
 }
 
-const (
-	// failing is the share of failed requests that a timeline shows, and severe the one that opens an incident.
-	failing, severe = 0.02, 0.2
-	// fewest is the number of failed requests below which a share means nothing.
-	fewest = 5
-)
+// severe is the share of failed requests that opens an incident.
+const severe = 0.2
 
 func (r *record) addOutages() {
 	requests := map[time.Time]float64{}
@@ -66,7 +62,7 @@ func (r *record) addOutages() {
 	}
 	for _, s := range r.samples(signal("router.errors")) {
 		share := s.value / max(s.value, requests[s.from])
-		if !(share >= failing) || slices.ContainsFunc(r.stopped, func(p period) bool { return p.covers(s.from, 5*history.Step) }) {
+		if !(share >= diagnosis.FailingShare) || slices.ContainsFunc(r.stopped, func(p period) bool { return p.covers(s.from, 5*history.Step) }) {
 			continue
 		}
 		if n := len(r.outages); n == 0 || !r.outages[n-1].covers(s.from, 5*history.Step) {
@@ -77,7 +73,7 @@ func (r *record) addOutages() {
 	}
 	for i := range r.outages {
 		o := &r.outages[i]
-		if o.role = precedes; o.worst >= severe && o.failed >= fewest {
+		if o.role = precedes; o.worst >= severe && o.failed >= diagnosis.FewestFailed {
 			o.role = opens
 			r.causes = append(r.causes, cause{o.from, fromOther + 1, "requests failed, and no instance was found to be at fault"})
 		}

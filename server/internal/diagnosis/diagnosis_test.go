@@ -1,0 +1,196 @@
+package diagnosis
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/facts"
+	"github.com/forestall/forestall/server/internal/statetest"
+	"github.com/forestall/forestall/server/scheduler"
+)
+
+type evidence struct {
+	items   []forestall.Evidence
+	routers map[forestall.NodeID]forestall.RouterStatus
+}
+
+func (evidence) Score(forestall.ResourceID, time.Time) (none forestall.FailureScore, ok bool) {
+	return none, false
+}
+func (e evidence) Evidence(forestall.ResourceID) []forestall.Evidence { return e.items }
+func (evidence) Waiting(forestall.OperationID) string                 { return "" }
+func (e evidence) Routers(forestall.GroupID) map[forestall.NodeID]forestall.RouterStatus {
+	return e.routers
+}
+
+var now = statetest.Noon.Add(time.Hour)
+
+// shop returns the input for a healthy HTTP service, whose only instance and router are on n1.
+func shop(t testing.TB, more ...fsm.Command) (Input, forestall.Group) {
+	in := Input{State: statetest.Build(t, statetest.Serving(more...)...), Evidence: evidence{}, Now: now}
+	in.View = scheduler.View{
+		Since: statetest.Noon, Nodes: map[forestall.NodeID]scheduler.NodeObservation{"n1": {Alive: true, Connected: true}},
+		Seen: map[forestall.ResourceID]facts.Observation{"shop-1": {At: now, Running: "yes", Ready: true, PassingFrom: []forestall.NodeID{"n1"}}},
+	}
+	g, _ := in.State.Group("shop")
+	g.Spec.Listen = &forestall.ListenSpec{Protocol: "http"}
+	return in, g
+}
+
+// failProbes lets the probes of shop-1 fail for a minute.
+func failProbes(in Input, how forestall.ProbeFailure, status int) {
+	since := now.Add(-time.Minute)
+	in.View.Seen["shop-1"] = facts.Observation{
+		At: now, Running: "yes", FailingFrom: []forestall.NodeID{"n1"}, FailingSince: since, SilentSince: since,
+		Failure: how, FailureStatus: status, FailureWhy: "probe check on n1: exit status 2",
+	}
+}
+
+// want matches the severity and the answers, one per line, against a pattern.
+func want(t *testing.T, in Input, g forestall.Group, pattern string) {
+	t.Helper()
+	d := Of(in, g)
+	lines := []string{d.GetSeverity(), d.GetClients()}
+	for _, p := range d.GetProblems() {
+		lines = append(lines, p.GetKind()+": "+p.GetHeadline())
+	}
+	lines = append(lines, d.GetResponse())
+	for _, s := range d.GetNextSteps() {
+		lines = append(lines, s.GetText()+" -> "+s.GetCommand())
+	}
+	if got := strings.Join(lines, "\n"); !regexp.MustCompile("(?s)" + pattern).MatchString(got) {
+		t.Errorf("no match for %s in:\n%s", pattern, got)
+	}
+}
+
+func TestFailedRequestsAreAProblemAlthoughTheChecksPass(t *testing.T) {
+	in, g := shop(t)
+	for _, tt := range []struct {
+		requests, errors float64
+		pattern          string
+	}{
+		{100, 8, `^warning\n8 % of the requests fail[^\n]*\nfailed-requests: [^\n]*\n[^\n]+\n[^\n]* -> forestall logs shop$`},
+		{100, 90, `^critical\n90 % of the requests fail[^\n]*\nfailed-requests: `},
+		{100, 0.5, `^\nserved`},
+		{0.2, 0.1, `^\n50 % of`}, // one request
+	} {
+		in.Traffic = &forestallpb.ClientTraffic{Requests: tt.requests, Errors: tt.errors}
+		want(t, in, g, tt.pattern)
+	}
+
+	in.Traffic = &forestallpb.ClientTraffic{Requests: 100, Errors: 60}
+	in.Now = statetest.Noon.Add(3 * time.Second) // the rates still include the time before the instance started
+	want(t, in, g, `^\n60 % of`)
+}
+
+func TestBriefSilenceOfARouterIsNoOutage(t *testing.T) {
+	in, g := shop(t)
+	in.View.Nodes["n1"] = scheduler.NodeObservation{Since: now.Add(-2 * time.Second)}
+	want(t, in, g, `^\nthe checks pass`)
+	in.View.Nodes["n1"] = scheduler.NodeObservation{Since: now.Add(-20 * time.Second)}
+	want(t, in, g, `^critical\nno router[^\n]*\nrouter-lost: `)
+}
+
+func TestFaultOfTheReadOnlyAddressIsNoOutage(t *testing.T) {
+	in, g := shop(t)
+	const inUse = "listen tcp :5433: address already in use"
+	in.RouteFaults = []forestall.RouteFault{{Group: "shop", Node: "n1", Error: inUse}}
+	in.Evidence = evidence{routers: map[forestall.NodeID]forestall.RouterStatus{"n1": {ReadError: inUse}}}
+	want(t, in, g, `^warning\nthe checks pass[^\n]*\nroute-fails: .*:5433.*\nfix that on n1`)
+	in.Evidence = evidence{routers: map[forestall.NodeID]forestall.RouterStatus{"n1": {Error: inUse}}}
+	want(t, in, g, `^critical\nno router`)
+}
+
+func TestProbeFailureOfAnEarlierAgentIsNotCalledAHang(t *testing.T) {
+	in, g := shop(t)
+	failProbes(in, "", 0)
+	want(t, in, g, `probe-fails: shop-1 fails its health check \(exit status 2\)`)
+}
+
+func TestLongLockWaitIsReportedWithoutARepair(t *testing.T) {
+	in, g := shop(t)
+	wait := forestall.Evidence{Signal: "connections.blocked_for.level", Value: 1, Measure: 80, At: now}
+	in.Evidence = evidence{items: []forestall.Evidence{wait}}
+	want(t, in, g, `^warning\n.*lock-wait: shop-1 .* 80 s .*only reports[^\n]*\nend the transaction[^\n]* -> $`)
+	wait.At = now.Add(-time.Minute)
+	in.Evidence = evidence{items: []forestall.Evidence{wait}}
+	want(t, in, g, `^\n`)
+}
+
+func TestStoppedDependencyComesBeforeTheInstancesErrors(t *testing.T) {
+	db := forestall.GroupSpec{ID: "db", Kind: forestall.Service, Driver: "process", Home: "east", WriterPolicy: forestall.Multi, State: "stopped"}
+	in, g := shop(t, fsm.PutGroup{Spec: db})
+	g.Spec.DependsOn = []forestall.GroupID{"db"}
+	failProbes(in, forestall.ProbeWrongResponse, 500)
+	want(t, in, g, `\ndependency-down: db[^\n]*\nprobe-fails: shop-1 returns HTTP 500.*\nrestore db first -> forestall group describe db$`)
+}
+
+func TestStoppedGroupHasNoProblem(t *testing.T) {
+	in, g := shop(t, statetest.Failed())
+	g.Spec.State, in.Traffic = "stopped", &forestallpb.ClientTraffic{Requests: 10, Errors: 10}
+	want(t, in, g, `^\nthe group is stopped[^\n]*\n$`)
+}
+
+func TestStandbyThatReportsReadyButReceivesNothingIsAFault(t *testing.T) {
+	standby := forestall.Resource{ID: "db-2", Role: forestall.RoleStandby, Phase: forestall.Steady, Health: forestall.Healthy, Tier: forestall.Hot}
+	seen := facts.Observation{At: now, Running: "yes", Ready: true, Stalled: true}
+	if fault, _ := FaultOf(&standby, &seen, now); !strings.Contains(fault.Sentence(now), "stopped receiving") {
+		t.Errorf("got %+v", fault)
+	}
+}
+
+func TestVerdictStatesOnlyTheShareOfTheGroup(t *testing.T) {
+	op := forestall.Operation{
+		Error: "at 50 %: shop-4 has failed: probe page on n1: refused", Steps: []forestall.StepRecord{{Name: "ramp-50"}},
+		Progress: &forestall.RolloutProgress{Total: 2},
+	}
+	if got := Verdict(op).Sentence(now); !strings.Contains(got, "at 25 % of the traffic: shop-4 has failed") {
+		t.Errorf("got %q", got)
+	}
+}
+
+func TestOnlyAnUndoneRolloutIsCalledRolledBack(t *testing.T) {
+	for state, text := range map[forestall.OperationState]string{forestall.Undone: "rolled back", forestall.FailedOperation: ""} {
+		in, g := shop(t)
+		g.Spec.Driver, g.Spec.Listen, g.Spec.Process = "process", nil, &forestall.ProcessSpec{Command: []string{"${artifact}"}, Artifact: "v1"}
+		rollout := statetest.Repairing(forestall.Rollout, forestall.Running, statetest.Noon)
+		rollout.Operation.Rollout = &forestall.RolloutSpec{Artifact: "v2", Steps: []int{100}, Soak: forestall.Duration(time.Minute)}
+		undo := fsm.AdvanceOperation{ID: "op2", From: "restart", To: "undo", Undo: true}
+		commands := statetest.Serving(rollout, undo, fsm.EndOperation{ID: "op2", State: state, Error: "no slot"})
+		commands[3] = fsm.PutGroup{Spec: g.Spec}
+		in.State = statetest.Build(t, commands...)
+		if got := Of(in, g).GetRollout(); got != text {
+			t.Errorf("%s: got %q, want %q", state, got, text)
+		}
+	}
+}
+
+// BenchmarkOf diagnoses one group in a state with 2,000 groups and 1,000 nodes.
+func BenchmarkOf(b *testing.B) {
+	var fleet []fsm.Command
+	for i := range 1000 {
+		name := fmt.Sprint("x", i)
+		fleet = append(fleet, fsm.PutNode{Node: forestall.Node{ID: forestall.NodeID(name), Environment: "east", Address: name, Slots: 4, InstanceID: name}})
+		for _, id := range []string{name + "a", name + "b"} {
+			spec := forestall.GroupSpec{ID: forestall.GroupID(id), Kind: forestall.Service, Driver: "fake", Home: "east", WriterPolicy: forestall.Multi}
+			fleet = append(fleet, fsm.PutGroup{Spec: spec})
+		}
+	}
+	for name, fault := range map[string][]fsm.Command{"healthy": nil, "down": {statetest.Failed()}} {
+		in, g := shop(b, append(fault, fleet...)...)
+		for n := range in.State.Nodes() {
+			in.View.Nodes[n.ID] = scheduler.NodeObservation{Alive: true, Connected: true}
+		}
+		b.Run(name, func(b *testing.B) {
+			for b.Loop() {
+				Of(in, g)
+			}
+		})
+	}
+}
