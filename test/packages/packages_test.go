@@ -121,7 +121,7 @@ func (s *site) load(routers ...string) (stop func()) {
 
 func (s *site) predictedMove() {
 	defer s.load("e1")()
-	s.await(workstation, "forestall operation list", `drill.*succeeded`)
+	s.await(workstation, "forestall operation list --drills", `drill.*succeeded`)
 	address := regexp.MustCompile(`e1:\d+`).FindString(s.run(workstation, "forestall resource list -o json"))
 	s.run(workstation, "/usr/lib/forestall/bin/shop inject --target %s --fault memory-leak --seconds 180", address)
 	s.Log("waiting for the predicted move")

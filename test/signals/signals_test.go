@@ -114,7 +114,7 @@ func TestJVMHeapLeakTriggersSwitchover(t *testing.T) {
 	}
 	l := start(t)
 	url := l.apply("web", "east", standby)
-	l.expect("operation list", `drill.*succeeded`)
+	l.expect("operation list --drills", `drill.*succeeded`)
 	l.get(url + "/leak")
 	l.expect("resource describe web-1", `running no`)
 	list, err := l.ListOperations(t.Context(), &forestallpb.ListOperationsRequest{Group: "web"})
