@@ -165,6 +165,7 @@ func mergeStatus(a, b forestall.RouterStatus) forestall.RouterStatus {
 		sum := &out.Endpoints[i]
 		sum.Open, sum.Held, sum.Total = sum.Open+e.Open, sum.Held+e.Held, sum.Total+e.Total
 		sum.Failed, sum.Errors, sum.Bytes = sum.Failed+e.Failed, sum.Errors+e.Errors, sum.Bytes+e.Bytes
+		sum.Retried += e.Retried
 	}
 	return out
 }

@@ -138,7 +138,8 @@ func data(d *forestall.DataState) *forestallpb.DataState {
 		Role: string(d.Role), Received: position(d.Received), Replayed: position(d.Replayed), LagBytes: int64(d.LagBytes), Lag: Duration(d.Lag),
 		Source: d.Source, Unfenceable: d.Unfenceable, Synchronous: texts(d.Synchronous), Waits: synchrony(d.Waits), Unsynchronous: d.Unsynchronous, Mismatch: d.Mismatch,
 		OffsetSize: int64(d.OffsetSize), Replaying: d.Replaying, Unflushed: d.Unflushed, Unprotected: d.Unprotected, Overridden: d.Overridden,
-		Flushed: rekey[string](d.Flushed, position),
+		FrozenBy: d.FrozenBy,
+		Flushed:  rekey[string](d.Flushed, position),
 	}
 }
 
@@ -172,7 +173,7 @@ func fromData(d *forestallpb.DataState) *forestall.DataState {
 		Role: forestall.Role(d.GetRole()), Received: fromPosition(d.GetReceived()), Replayed: fromPosition(d.GetReplayed()),
 		LagBytes: forestall.Bytes(d.GetLagBytes()), Lag: FromDuration(d.GetLag()), Source: d.GetSource(), Unfenceable: d.GetUnfenceable(),
 		Synchronous: ids(d.GetSynchronous()), Waits: fromSynchrony(d.GetWaits()), Unsynchronous: d.GetUnsynchronous(), Mismatch: d.GetMismatch(),
-		Replaying: d.GetReplaying(), Unflushed: d.GetUnflushed(), Unprotected: d.GetUnprotected(), Overridden: d.GetOverridden(),
+		Replaying: d.GetReplaying(), Unflushed: d.GetUnflushed(), Unprotected: d.GetUnprotected(), Overridden: d.GetOverridden(), FrozenBy: d.GetFrozenBy(),
 		OffsetSize: forestall.Bytes(d.GetOffsetSize()),
 		Flushed:    rekey[forestall.ResourceID](d.GetFlushed(), fromPosition),
 	}
@@ -211,7 +212,7 @@ func RouterStatus(s forestall.RouterStatus) *forestallpb.RouterStatus {
 				Resource: string(e.Resource), Open: int32(e.Open), Held: int32(e.Held), Cut: int32(e.Cut), Total: e.Total, Failed: e.Failed, Bytes: e.Bytes,
 				Errors: e.Errors, Served: e.Served, Latency: latency(e.Latency), LongestWait: Duration(e.LongestWait), Lost: e.Lost, Why: e.Why, Copies: copies(e.Copies),
 				Unanswered: e.Unanswered, Abandoned: e.Abandoned, Rejected: e.Rejected, Durations: latency(e.Durations),
-				Advancing: int32(e.Advancing), Stalled: int32(e.Stalled), Unfamiliar: e.Unfamiliar, Exchanges: e.Exchanges,
+				Advancing: int32(e.Advancing), Stalled: int32(e.Stalled), Unfamiliar: e.Unfamiliar, Exchanges: e.Exchanges, Retried: e.Retried,
 				Timed: e.Timed, WaitedMicros: e.WaitedMicros,
 			}
 		}),
@@ -229,7 +230,8 @@ func FromRouterStatus(s *forestallpb.RouterStatus) forestall.RouterStatus {
 				Errors: e.GetErrors(), Served: e.GetServed(), Latency: fromLatency(e.GetLatency()), LongestWait: forestall.Duration(e.GetLongestWait().AsDuration()), Lost: e.GetLost(), Why: e.GetWhy(), Copies: fromCopies(e.GetCopies()),
 				Unanswered: e.GetUnanswered(), Abandoned: e.GetAbandoned(), Rejected: e.GetRejected(), Durations: fromLatency(e.GetDurations()),
 				Advancing: int(e.GetAdvancing()), Stalled: int(e.GetStalled()), Unfamiliar: e.GetUnfamiliar(), Exchanges: e.GetExchanges(),
-				Timed: e.GetTimed(), WaitedMicros: e.GetWaitedMicros(),
+				Retried: e.GetRetried(),
+				Timed:   e.GetTimed(), WaitedMicros: e.GetWaitedMicros(),
 			}
 		}),
 	}

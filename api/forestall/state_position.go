@@ -93,6 +93,8 @@ type DataState struct {
 	// Overridden describes the settings of an administrator that Forestall has reversed or does not keep.
 	// Each line has the form "setting: explanation".
 	Overridden string `json:"overridden,omitempty"`
+	// FrozenBy names the setting that makes this writer reject its clients' writes, or is empty.
+	FrozenBy string `json:"frozen_by,omitempty"`
 }
 
 // LogSize estimates the size of a writer's log between two positions. It is 0 unless to is further.

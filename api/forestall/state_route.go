@@ -77,11 +77,14 @@ type EndpointStatus struct {
 	Served   uint64 `json:"served,omitempty"`
 	Rejected uint64 `json:"rejected,omitempty"`
 	// Latency counts the requests, or with protocol tcp the first of each connection, by response time.
+	// It omits declared long polls.
 	Latency LatencyCounts `json:"latency,omitzero"`
 	// Durations counts the requests that have ended by the total time that they waited for the endpoint.
 	Durations LatencyCounts `json:"durations,omitzero"`
 	// Unfamiliar counts those of Errors, Failed and Stalled whose kind of request the router has never seen served.
 	Unfamiliar uint64 `json:"unfamiliar,omitempty"`
+	// Retried counts those of Errors and Failed that the client did not get, because the router tried again.
+	Retried uint64 `json:"retried,omitempty"`
 	// Exchanges counts the responses in sessions other than HTTP, after their login. They may be errors.
 	Exchanges uint64 `json:"exchanges,omitempty"`
 	// Timed counts the requests and exchanges that were served, except declared long polls and streams.

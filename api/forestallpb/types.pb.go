@@ -7573,6 +7573,7 @@ type DataState struct {
 	Unflushed     bool                   `protobuf:"varint,14,opt,name=unflushed,proto3" json:"unflushed,omitempty"`                                                                      // the standby acknowledges commits before it flushes them
 	Unprotected   string                 `protobuf:"bytes,15,opt,name=unprotected,proto3" json:"unprotected,omitempty"`                                                                   // a table, option or account with which a failover would lose data or fail, and the remedy
 	Overridden    string                 `protobuf:"bytes,16,opt,name=overridden,proto3" json:"overridden,omitempty"`                                                                     // the settings of an administrator that Forestall has reversed or does not keep
+	FrozenBy      string                 `protobuf:"bytes,17,opt,name=frozen_by,json=frozenBy,proto3" json:"frozen_by,omitempty"`                                                         // the setting that makes this writer reject its clients' writes
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7722,6 +7723,13 @@ func (x *DataState) GetUnprotected() string {
 func (x *DataState) GetOverridden() string {
 	if x != nil {
 		return x.Overridden
+	}
+	return ""
+}
+
+func (x *DataState) GetFrozenBy() string {
+	if x != nil {
+		return x.FrozenBy
 	}
 	return ""
 }
@@ -10393,6 +10401,7 @@ type EndpointStatus struct {
 	Exchanges     uint64                 `protobuf:"varint,81,opt,name=exchanges,proto3" json:"exchanges,omitempty"`                           // responses in sessions other than HTTP, after their login
 	Timed         uint64                 `protobuf:"varint,82,opt,name=timed,proto3" json:"timed,omitempty"`                                   // requests and exchanges that were served, except declared long polls and streams
 	WaitedMicros  uint64                 `protobuf:"varint,83,opt,name=waited_micros,json=waitedMicros,proto3" json:"waited_micros,omitempty"` // total time that they waited for the endpoint
+	Retried       uint64                 `protobuf:"varint,84,opt,name=retried,proto3" json:"retried,omitempty"`                               // those of errors and failed that the client did not get, because the router tried again
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10591,6 +10600,13 @@ func (x *EndpointStatus) GetTimed() uint64 {
 func (x *EndpointStatus) GetWaitedMicros() uint64 {
 	if x != nil {
 		return x.WaitedMicros
+	}
+	return 0
+}
+
+func (x *EndpointStatus) GetRetried() uint64 {
+	if x != nil {
+		return x.Retried
 	}
 	return 0
 }
@@ -14282,7 +14298,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\x12\x0e\n" +
 	"\x02by\x18\x04 \x01(\tR\x02by\x12\x16\n" +
 	"\x06reason\x18\x05 \x01(\tR\x06reason\x12*\n" +
-	"\x02at\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\"\xd2\x05\n" +
+	"\x02at\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\"\xef\x05\n" +
 	"\tDataState\x12\x12\n" +
 	"\x04role\x18\x01 \x01(\tR\x04role\x122\n" +
 	"\breceived\x18\x02 \x01(\v2\x16.forestall.v1.PositionR\breceived\x122\n" +
@@ -14304,7 +14320,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\vunprotected\x18\x0f \x01(\tR\vunprotected\x12\x1e\n" +
 	"\n" +
 	"overridden\x18\x10 \x01(\tR\n" +
-	"overridden\x1aR\n" +
+	"overridden\x12\x1b\n" +
+	"\tfrozen_by\x18\x11 \x01(\tR\bfrozenBy\x1aR\n" +
 	"\fFlushedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12,\n" +
 	"\x05value\x18\x02 \x01(\v2\x16.forestall.v1.PositionR\x05value:\x028\x01\"3\n" +
@@ -14565,7 +14582,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"RouteFault\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x14\n" +
-	"\x05error\x18\x03 \x01(\tR\x05error\"\xaf\x05\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error\"\xc9\x05\n" +
 	"\x0eEndpointStatus\x12\x1a\n" +
 	"\bresource\x18\x01 \x01(\tR\bresource\x12\x12\n" +
 	"\x04open\x18\x02 \x01(\x05R\x04open\x12\x14\n" +
@@ -14594,7 +14611,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"unfamiliar\x12\x1c\n" +
 	"\texchanges\x18Q \x01(\x04R\texchanges\x12\x14\n" +
 	"\x05timed\x18R \x01(\x04R\x05timed\x12#\n" +
-	"\rwaited_micros\x18S \x01(\x04R\fwaitedMicros\"z\n" +
+	"\rwaited_micros\x18S \x01(\x04R\fwaitedMicros\x12\x18\n" +
+	"\aretried\x18T \x01(\x04R\aretried\"z\n" +
 	"\x06Copies\x12\x14\n" +
 	"\x05total\x18\x01 \x01(\x04R\x05total\x12\x16\n" +
 	"\x06failed\x18\x02 \x01(\x04R\x06failed\x12\x18\n" +

@@ -12,8 +12,11 @@ import (
 )
 
 // countFailure increments e's counter of failed connections. It is passed to attempt once per
-// client connection, so that retries are not counted.
-func (rt *route) countFailure(e *endpoint) { e.seen.count(broken) }
+// client connection, so that retries are not counted. The client is then sent elsewhere, or counts as refused.
+func (rt *route) countFailure(e *endpoint) {
+	e.seen.retried.Add(1)
+	e.seen.count(broken)
+}
 
 // attempt dials the endpoints that have a weight, each once and in the balancer's order, and
 // returns the first link that succeeds, or nil. login is the connection of a client that must

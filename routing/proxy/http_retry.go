@@ -94,6 +94,7 @@ func (r *request) try(ctx context.Context) (*exchange, error) {
 	if again == nil {
 		return x, err
 	}
+	x.e.seen.retried.Add(1)
 	return again, err
 }
 

@@ -106,7 +106,7 @@ func TestHTTPRequestsAreBalancedIndividually(t *testing.T) {
 func TestOnlySafeRequestsAreRetried(t *testing.T) {
 	faulty, healthy := newSite(t, "a"), newSite(t, "b")
 	faulty.fails.Store(true)
-	_, _, ask := httpClient(t, time.Minute, end("a", at(faulty), 50), end("b", at(healthy), 50))
+	p, _, ask := httpClient(t, time.Minute, end("a", at(faulty), 50), end("b", at(healthy), 50))
 	for range 4 {
 		if got := ask("GET", ""); got != "200 b127.0.0.1" {
 			t.Error(got)
@@ -120,6 +120,9 @@ func TestOnlySafeRequestsAreRetried(t *testing.T) {
 	}
 	if failed != 2 {
 		t.Errorf("%d of 4 failed, want the 2 that went to the failing endpoint", failed)
+	}
+	if a := counts(t, p, "a"); a.Retried != a.Total-2 {
+		t.Errorf("%+v, want only the reads as retried", a)
 	}
 }
 

@@ -71,7 +71,7 @@ func (m *meter) begin(e expected, now time.Time) {
 
 // responded records that the response has begun.
 func (m *meter) responded(timed bool, now time.Time) {
-	if timed {
+	if timed && !m.atWill {
 		m.latency.add(now.Sub(m.asked))
 	}
 	m.asked, m.respondedAt, m.sentSince = time.Time{}, now, 0

@@ -269,3 +269,14 @@ func TestRefusedDatabaseSessionsCountAsFailed(t *testing.T) {
 		})
 	}
 }
+
+func TestDeclaredLongPollHasNoLatency(t *testing.T) {
+	eachVersion(t, func(t *testing.T, p *Proxy, client *http.Client, _ *prometheus.Registry) {
+		play(client, "/item", "20ms", time.Hour)
+		play(client, "/events/poll", "20s", time.Hour)
+		synctest.Wait()
+		if e := counts(t, p, "a"); e.Served != 2 || e.Latency.Quantile(0.95) > time.Second {
+			t.Errorf("%+v", e)
+		}
+	})
+}

@@ -200,7 +200,7 @@ func TestRefusedConnectionIsRetriedOnAnotherEndpoint(t *testing.T) {
 			t.Fatalf("got %q, %v", got, err)
 		}
 	}
-	if a := counts(t, p, "a"); a.Failed == 0 || a.Failed > 19 || a.Total != 0 {
+	if a := counts(t, p, "a"); a.Failed == 0 || a.Failed > 19 || a.Total != 0 || a.Retried != a.Failed {
 		t.Errorf("a %+v: want failures, but fewer than connections: it is tried last while suspect", a)
 	}
 }

@@ -16,7 +16,7 @@ const (
 )
 
 // Traffic is what the clients of a resource get through all routers. Outside HTTP, a connection counts as
-// one request.
+// one request. A request that a router has repeated counts once, with its last attempt.
 type Traffic struct {
 	Group            forestall.GroupID
 	Requests, Errors float64       // per second
@@ -57,8 +57,10 @@ func (s *Store) TakeTraffic(now time.Time) map[forestall.ResourceID]Traffic {
 		rate := func(n uint64) float64 { return float64(n) / seconds }
 		for id := range totals.Resources {
 			c := recent.Resources[id]
-			if recent.Refused -= min(recent.Refused, c.Failed); s.resources[id] != nil { // a refusal may follow a failed connection attempt
-				all[id] = Traffic{g, rate(c.Requests()), rate(c.Lost()), c.Latency.Quantile(0.95), rate(c.Unanswered), rate(c.Rejected), stalled[id]}
+			retried := min(c.Retried, c.Lost())
+			asked, lost := c.Requests()-retried, c.Lost()-retried
+			if recent.Refused -= min(recent.Refused, c.Failed, lost); s.resources[id] != nil { // earlier routers report no Retried
+				all[id] = Traffic{g, rate(asked), rate(lost), c.Latency.Quantile(0.95), rate(min(c.Unanswered, lost)), rate(c.Rejected), stalled[id]}
 			}
 		}
 		r.refused, r.readings = rate(recent.Refused), append(r.readings[max(0, len(r.readings)+1-rateSamples):], reading{totals, now})

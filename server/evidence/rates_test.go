@@ -20,7 +20,7 @@ func TestTrafficOfAllRoutersIsSummedAndExpires(t *testing.T) {
 	for i := range uint64(2 * rateSamples) {
 		now = now.Add(2 * time.Second)
 		for node, n := range map[forestall.NodeID]uint64{"old": 5000 + i, "new": i, "restarting": 100 - i} {
-			e := forestall.EndpointStatus{Resource: "shop-1", Total: 100 * n, Errors: 8 * n, Failed: 2 * n, Unanswered: n, Stalled: 1}
+			e := forestall.EndpointStatus{Resource: "shop-1", Total: 103 * n, Errors: 11 * n, Failed: 2 * n, Retried: 3 * n, Unanswered: n, Stalled: 1}
 			e.Latency[0], e.Latency[7] = 90*n, 10*n
 			s.Report(node, now, nil, nil, []forestall.RouterStatus{{Group: "shop", Asked: 107 * n, Refused: 7 * n, Endpoints: []forestall.EndpointStatus{e}}})
 		}

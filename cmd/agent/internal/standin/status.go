@@ -113,6 +113,7 @@ func add(sum *forestall.EndpointStatus, e forestall.EndpointStatus) {
 	sum.Total, sum.Served, sum.Rejected, sum.Bytes = sum.Total+e.Total, sum.Served+e.Served, sum.Rejected+e.Rejected, sum.Bytes+e.Bytes
 	sum.Errors, sum.Failed, sum.Unanswered, sum.Abandoned = sum.Errors+e.Errors, sum.Failed+e.Failed, sum.Unanswered+e.Unanswered, sum.Abandoned+e.Abandoned
 	sum.Unfamiliar += e.Unfamiliar
+	sum.Retried += e.Retried
 	sum.Exchanges += e.Exchanges
 	sum.Timed += e.Timed
 	sum.WaitedMicros += e.WaitedMicros
