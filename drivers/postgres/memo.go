@@ -20,6 +20,7 @@ type memory struct {
 	archive    cell[*archiveWatch]
 	slotCopies cell[slotCopyState]
 	client     cell[[sha256.Size]byte] // see clientDigest
+	frozen     cell[bool]              // the configuration turns freezeSetting on
 	restarting cell[bool]              // the driver restarts the standby outside a task
 }
 

@@ -269,6 +269,9 @@ func (s *server) checkReadiness(ctx context.Context, c *pgx.Conn, o *forestall.O
 		if errors.Is(err, fs.ErrNotExist) {
 			st.data.Unfenceable = standbySignal + " is missing from the data directory, so a start outside Forestall could create a second primary"
 		}
+		if frozen, _ := s.memory().frozen.get(); frozen {
+			st.data.FrozenBy = freezeSetting
+		}
 		if !s.r.Writer && !s.r.adoptionPending() {
 			why = "the server is a primary, but Forestall did not promote it"
 		}

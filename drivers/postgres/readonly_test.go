@@ -57,6 +57,10 @@ func TestReadOnlySettingSurvivesSwitchover(t *testing.T) {
 		o := b.Observe(t, two)
 		return o.Ready && o.Commits
 	})
+	conformance.Until(t, "the primary reports the freeze", func() bool {
+		b.mustReload(t, two)
+		return b.Observe(t, two).Data.FrozenBy == "default_transaction_read_only"
+	})
 
 	// Resetting default_transaction_read_only on the new primary also resets it on the former
 	// primary.

@@ -111,6 +111,9 @@ func (s *server) receiveConfig(ctx context.Context, shared *sharedConfig) error 
 	return errors.Join(err, s.receiveSlots(ctx, shared.FailoverSlots && !s.ref.Spec.Delayed()))
 }
 
+// freezeSetting makes a primary reject writes. Forestall's sessions override it, so only the files show its value.
+const freezeSetting = "default_transaction_read_only"
+
 // publish stores the primary's configuration in its sharedFile.
 func (s *server) publish(ctx context.Context) (sharedConfig, error) {
 	if s.r.Writer {
@@ -128,7 +131,9 @@ func (s *server) publish(ctx context.Context) (sharedConfig, error) {
 		return shared, err
 	}
 	shared.Settings, shared.System, shared.Local = c.settings.values(), c.system.values(), c.settings.marked()
-	if values := effective(shared.Settings, s.ref.Spec.Postgres.Settings, shared.System); enabled(values["archive_mode"]) && !slices.Contains(shared.Local, "archive_command") {
+	values := effective(shared.Settings, s.ref.Spec.Postgres.Settings, shared.System)
+	s.memory().frozen.set(enabled(values[freezeSetting]))
+	if enabled(values["archive_mode"]) && !slices.Contains(shared.Local, "archive_command") {
 		shared.ArchivePaths = commandPaths(values["archive_command"])
 	}
 	for _, m := range []map[string]string{shared.Settings, shared.System} {

@@ -86,7 +86,7 @@ type syncAttempts struct {
 var errSyncRestarts = errors.New("the full synchronization keeps restarting")
 
 // writeFailure matches what a replica logs if it cannot store its source's snapshot.
-var writeFailure = lazyregexp.New(`short write|No space left|quota exceeded|Read-only file system|Input/output error`)
+var writeFailure = lazyregexp.New(`short write|No space left|quota exceeded|Read-only file system|Input/output error|Permission denied`)
 
 // checkSyncRestarts returns errSyncRestarts once several full synchronizations have failed in a row.
 // Unless the local disk is at fault, only the source's log has the reason.

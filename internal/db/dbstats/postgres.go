@@ -75,7 +75,8 @@ type state struct {
 const xidStopAge = 1<<31 - 1 - 3_000_000
 
 // stateQuery reads only shared memory and one small catalog. Its columns are in the order of
-// the fields of type state.
+// the fields of type state. blocked_for omits the waits that are long by design: that of a concurrent index
+// build for older snapshots, and that for an advisory lock.
 const stateQuery = `SELECT pg_is_in_recovery(), pg_has_role(current_user, 'pg_read_all_stats', 'USAGE'),
 	(current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int - coalesce(current_setting('reserved_connections', true)::int, 0))::float8,
 	a.clients::float8, a.busy::float8, a.blocked::float8, coalesce(a.blocked_for, 0)::float8, coalesce(a.oldest, 0)::float8, a.slow::float8, a.awaiting::float8,
@@ -88,7 +89,8 @@ const stateQuery = `SELECT pg_is_in_recovery(), pg_has_role(current_user, 'pg_re
 	FROM (SELECT count(*) FILTER (WHERE true) AS clients,
 		count(*) FILTER (WHERE state = 'active' AND wait_event_type IS DISTINCT FROM 'Lock') AS busy,
 		count(*) FILTER (WHERE wait_event_type = 'Lock') AS blocked,
-		extract(epoch FROM max(clock_timestamp() - query_start) FILTER (WHERE wait_event_type = 'Lock')) AS blocked_for,
+		extract(epoch FROM max(clock_timestamp() - query_start)
+			FILTER (WHERE wait_event_type = 'Lock' AND wait_event NOT IN ('virtualxid', 'advisory'))) AS blocked_for,
 		extract(epoch FROM max(clock_timestamp() - xact_start)) AS oldest,
 		count(*) FILTER (WHERE state = 'active' AND clock_timestamp() - query_start > $1 * interval '1 s') AS slow,
 		count(*) FILTER (WHERE wait_event = 'SyncRep') AS awaiting

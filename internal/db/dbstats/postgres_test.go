@@ -8,9 +8,12 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/jackc/pgx/v5"
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/internal/db/pglogin"
@@ -84,6 +87,40 @@ func TestPostgresReportsOnlySeriesVisibleToRole(t *testing.T) {
 	if held := find(t, bounded.samples, "disk.held_by_slots"); held.Limit != 0 {
 		t.Errorf("got a limit although max_slot_wal_keep_size fits on the disk: %+v", held)
 	}
+}
+
+func TestOnlyAWaitThatCanBlockOthersIsTimed(t *testing.T) {
+	s := pgtest.New(t, 0)
+	d := databaseOf(s)
+	defer d.Close()
+	s.SQL(t, "CREATE TABLE t AS SELECT 1 AS n")
+	querySeries(t, d, s.Dir, noon)
+	session := func() *pgx.Conn {
+		c, err := pgx.Connect(t.Context(), "postgres://postgres@"+s.Address+"/postgres")
+		if err != nil {
+			t.Fatal(err)
+		}
+		return c
+	}
+	holder := session()
+	if _, err := holder.Exec(t.Context(), "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT pg_advisory_lock(1) FROM t"); err != nil {
+		t.Fatal(err)
+	}
+	var waiting sync.WaitGroup
+	for i, statement := range []string{"CREATE INDEX CONCURRENTLY ON t (n)", "SELECT pg_advisory_lock(1)", "TRUNCATE t"} {
+		c := session()
+		waiting.Go(func() { _, _ = c.Exec(t.Context(), statement); _ = c.Close(t.Context()) })
+		var got map[string]float64
+		for got["connections.blocked"] <= float64(i) {
+			time.Sleep(10 * time.Millisecond)
+			got = querySeries(t, d, s.Dir, noon)
+		}
+		if timed := got["connections.blocked_for"] > 0; timed != (statement == "TRUNCATE t") {
+			t.Errorf("%s: timed is %t", statement, timed)
+		}
+	}
+	_ = holder.Close(t.Context())
+	waiting.Wait()
 }
 
 func TestSyncLatencyLimitDependsOnSessionsAndWriteRate(t *testing.T) {
