@@ -32,7 +32,8 @@ type Verdict struct {
 }
 
 // Choose applies the policy table. The first rule that covers the workload and matches decides. If it
-// yields and starts nothing, a later rule may act; otherwise its own decision is returned.
+// yields and starts nothing, a later rule may act; otherwise its own decision is returned. A later rule
+// that is blocked does not hide a recommended repair.
 func Choose(k *situation.Group) Verdict {
 	if k.In.Asked != nil {
 		return Evaluate(k, forestall.ClassManual, requestedVMMove(k, requestedProposal(k)))
@@ -53,7 +54,7 @@ func Choose(k *situation.Group) Verdict {
 		case v.Operation == "" && r.yields && !v.Proposal.Final:
 			first = cmp.Or(first, &v)
 			continue
-		case first != nil && !v.Proposal.Act, lacksCapacity && !v.Allowed:
+		case first != nil && !v.Proposal.Act, (lacksCapacity || first != nil && first.Allowed && first.Proposal.Repair) && !v.Allowed:
 			v = *first
 		}
 		v.Demand = demand

@@ -38,3 +38,14 @@ func TestImpairedPrimaryMovesOnlyToABetterStandby(t *testing.T) {
 		}
 	}
 }
+
+func TestBlockedPredictionDoesNotHideARecommendedRepair(t *testing.T) {
+	in := fixture.SyncPair()
+	in.Spec.Policy.Autonomy = forestall.Recommend
+	primary := &in.Members[0]
+	primary.Seen.Fault, primary.Seen.FaultWhy = forestall.FaultStorage, "it cannot save its data"
+	primary.Score = &situation.Score{Permille: 950, Recent: []int{950, 950, 950, 950, 950}, Cause: forestall.CauseHost, Slow: true, At: fixture.Noon}
+	if d := Decide(in); d.Class != "recommend-switchover" {
+		t.Errorf("got %s: %s", d.Class, d.Reason)
+	}
+}
