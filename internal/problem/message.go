@@ -12,12 +12,16 @@ const outputBegin, outputEnd = "⟦", "⟧"
 // gistLength keeps a headline with a gist within two lines of a terminal.
 const gistLength = 110
 
-// Gist returns the first clause of a message, without quoted output.
-func Gist(message string) string {
+func firstClause(message string) string {
 	text, _, _ := strings.Cut(forestall.HideOutput(message), "\n")
 	text, _, _ = strings.Cut(text, "; ")
 	text, _, _ = strings.Cut(text, forestall.HiddenOutput)
-	text = strings.TrimRight(text, ":,( ")
+	return strings.TrimRight(text, ":,( ")
+}
+
+// Gist returns the first clause of a message, without quoted output.
+func Gist(message string) string {
+	text := firstClause(message)
 	if runes := []rune(text); len(runes) > gistLength {
 		short := string(runes[:gistLength])
 		return short[:max(strings.LastIndex(short, " "), len(short)/2)] + " …"
@@ -31,9 +35,13 @@ func Lead(message string, n int) string {
 	return strings.Join(parts[:min(n, len(parts))], ": ")
 }
 
-// Wrapped returns the gist of the message that another one wraps.
+// Wrapped returns the gist of the message that another one wraps. If that is too long, it returns the innermost part.
 func Wrapped(message string) string {
 	_, wrapped, _ := strings.Cut(message, ": ")
+	if clause := firstClause(wrapped); len(clause) > gistLength {
+		parts := strings.Split(clause, ": ")
+		wrapped = parts[len(parts)-1]
+	}
 	return Gist(wrapped)
 }
 

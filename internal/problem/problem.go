@@ -23,9 +23,11 @@ const (
 	ReadOnly     Kind = "read-only"
 	Paused       Kind = "paused"
 	CannotWrite  Kind = "cannot-write"
+	WritesFrozen Kind = "writes-frozen" // by the setting Name
 	Busy         Kind = "busy"
 	ProbeFails   Kind = "probe-fails"
 	LosesWork    Kind = "loses-requests"
+	Avoided      Kind = "avoided"          // by the router on the node Name
 	Rejects      Kind = "rejects-requests" // of a kind that it has never served
 	LockWait     Kind = "lock-wait"        // a query has waited Value seconds
 	NotReady     Kind = "not-ready"
@@ -38,6 +40,8 @@ const (
 	NoInstance      Kind = "no-instance"
 	SameFault       Kind = "same-fault"      // Value instances have it
 	FailedRequests  Kind = "failed-requests" // Share of them, without a fault that explains it
+	KeepsFailing    Kind = "keeps-failing"   // Value times within Within, last at Since
+	Repaired        Kind = "repaired"        // Subject is a standby
 	DependencyDown  Kind = "dependency-down"
 	RouteFails      Kind = "route-fails" // the router on Node cannot serve the group's address
 	RouterLost      Kind = "router-lost"
@@ -76,7 +80,7 @@ type Problem struct {
 	Note, Detail string
 }
 
-// Cause is what lost requests are attributed to (docs/adr/0329).
+// Cause is what lost requests or a failing probe are attributed to (docs/adr/0329).
 type Cause string
 
 // Values of Cause. Only the first two call for a repair.
@@ -88,6 +92,7 @@ const (
 	ByLoad     Cause = "load"
 	ByRequest  Cause = "request"
 	ByExpiry   Cause = "expiry"
+	ByProbe    Cause = "probe" // only the probe fails
 )
 
 // Values returns the measurements of p, by their names in the API.

@@ -65,3 +65,10 @@ func TestGistAndExitIgnoreQuotedOutput(t *testing.T) {
 		}
 	}
 }
+
+func TestLongWrappedMessageKeepsItsInnermostPart(t *testing.T) {
+	const cause = "remaining connection slots are reserved for non-replication superuser connections (SQLSTATE 53300)"
+	if got := Wrapped("probe built_in on east-1: failed to connect to `user=forestall`: 127.0.0.1:5432: server error: " + cause); got != cause {
+		t.Errorf("got %q", got)
+	}
+}

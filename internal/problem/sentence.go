@@ -15,7 +15,7 @@ func (p Problem) Headline(now time.Time) string {
 	switch {
 	case p.Since.IsZero(), age < time.Second, p.Kind == Forecast, p.Kind == Alert:
 		return p.Sentence(now)
-	case p.Kind == Exited, p.Kind == OperationFailed, p.Kind == RolledBack:
+	case p.Kind == Exited, p.Kind == OperationFailed, p.Kind == RolledBack, p.Kind == KeepsFailing, p.Kind == Repaired:
 		return p.Sentence(now) + ", " + Span(age) + " ago"
 	}
 	return p.Sentence(now) + ", for " + Span(age)
@@ -39,6 +39,10 @@ func (p Problem) Sentence(now time.Time) string {
 		return "every instance fails in the same way, which points to a dependency or the release"
 	case FailedRequests:
 		return "unknown: the health checks pass, and no single instance is at fault"
+	case KeepsFailing:
+		return fmt.Sprintf("%s has failed %.0f times within %s; the last time, %s", p.Subject, p.Value, Span(p.Within), p.Note)
+	case Repaired:
+		return "Forestall repaired this fault: " + p.Note
 	case RouteFails:
 		return fmt.Sprintf("node %s cannot serve the route: %s", p.Node, p.Note)
 	case RouterLost:
@@ -76,12 +80,16 @@ func (p Problem) Predicate() string {
 		return "is paused" + note
 	case CannotWrite:
 		return "cannot store writes" + note
+	case WritesFrozen:
+		return "rejects writes, because " + p.Name + " is on"
 	case Busy:
 		return "runs but does not respond"
 	case ProbeFails:
 		return p.probeFailure()
 	case LosesWork:
 		return "fails " + Percent(p.Share) + " of its requests" + causes[p.Cause]
+	case Avoided:
+		return "serves so poorly that the router on " + p.Name + " avoids it: " + p.Note
 	case Rejects:
 		return "fails requests of a kind that it has never served"
 	case LockWait:
@@ -165,6 +173,10 @@ func (p Problem) Advice() string {
 		return "check that " + p.Node + " runs, and its network and firewall"
 	case CannotWrite:
 		return "free or repair the storage of " + p.Subject + " on " + p.Node
+	case WritesFrozen:
+		return "unless the freeze is intended, turn that setting off in the spec, or with ALTER SYSTEM RESET and a reload"
+	case KeepsFailing:
+		return "fix the cause; its log should show that"
 	case Busy:
 		return "check whether it is starting, or busy with a slow command or request"
 	case LockWait:
@@ -175,12 +187,15 @@ func (p Problem) Advice() string {
 		return "check its log and those clients"
 	case SameFault:
 		return "check the services that it depends on, and its last release; a restart or a move is unlikely to help"
+	case Avoided:
+		return advice[ByInstance]
 	case LosesWork:
 		return advice[p.Cause]
 	case ProbeFails:
-		if p.Failure == forestall.ProbeBusy || p.Cause == ByLoad {
+		if p.Failure == forestall.ProbeBusy {
 			return advice[ByLoad]
 		}
+		return advice[p.Cause]
 	}
 	return ""
 }
@@ -191,6 +206,7 @@ var advice = map[Cause]string{
 	ByObserver: "check the hosts and network paths of those routers",
 	ByShared:   "check their dependencies, the release and the clients",
 	ByLoad:     "check its log, its load, its connection limit and its dependencies",
+	ByProbe:    "check the probe's path and login, and what it tests; a restarted instance serves no client until the probe passes",
 	ByExpiry:   "renew the certificate; forestall forecast names it",
 	ByRequest:  "wait for that request, end it, or add workers to a service",
 }

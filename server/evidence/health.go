@@ -26,7 +26,7 @@ func (s *Store) observe(g *group, id forestall.ResourceID, r *resource, seen *sc
 	seen.StoppedByShutdown = s.stoppedByShutdown(r)
 	if d := r.observed.Data; d != nil {
 		seen.Unfenceable, seen.Mismatch = d.Unfenceable, d.Mismatch
-		seen.Unprotected, seen.Overridden = d.Unprotected, d.Overridden
+		seen.Unprotected, seen.Overridden, seen.FrozenBy = d.Unprotected, d.Overridden, d.FrozenBy
 	}
 	if c := r.observed.Checksums; c != nil && len(c.Failed) > 0 && seen.Mismatch == "" {
 		seen.Mismatch = "it has read a corrupt page"

@@ -245,3 +245,37 @@ func TestDiagnosisPrefersAFailoverToTheRestartOfAVolatilePrimary(t *testing.T) {
 		}
 	})
 }
+
+func TestDiagnosisShowsACrashLoopBetweenTheCrashes(t *testing.T) {
+	withRolloutLab(t, layout{}, nil, func(t *testing.T, l *rolloutLab) {
+		for crashes := range 3 {
+			if d := diagnose(l.Cluster, "shop"); len(d.GetProblems()) > 0 {
+				t.Fatalf("after %d crashes: %v", crashes, d)
+			}
+			i := l.serving()[0]
+			l.world.Kill(i.Location, i.ID)
+			time.Sleep(40 * time.Second)
+		}
+		wantDiagnosis(l.Cluster, "shop", `^warning\n[^\n]*\nkeeps-failing: shop has failed 3 times[^\n]* exited, [34]\d s ago\n.* -> forestall logs shop$`)
+		time.Sleep(10 * time.Minute)
+		wantDiagnosis(l.Cluster, "shop", `^\n`)
+	})
+}
+
+func TestDiagnosisAndTimelineKeepTheCauseOfAStandbysRepair(t *testing.T) {
+	inThreeZones(t, func(z *threeZones) {
+		z.underRecommend(1)
+		z.Order(&pb.StartOperationRequest{Group: "db", Kind: "switchover", Reason: "test"})
+		z.writeFor(3 * time.Minute)
+		r := Call(z.Cluster, z.API.Incidents.GetIncident, &pb.GetIncidentRequest{Group: "db"})
+		if d := diagnose(z.Cluster, "db"); r.GetIncident() != nil || d.GetProblems()[0].GetKind() != "alert" {
+			t.Fatalf("the rejoins after a planned move count as trouble: %v\n%v", d, r.GetMarkdown())
+		}
+		z.world.Kill("east-1", "db-1")
+		z.writeFor(time.Minute)
+		wantDiagnosis(z.Cluster, "db", `\nrepaired: Forestall repaired this fault: standby db-1 exited, \d+ s ago\n.* -> forestall incident db$`)
+		if in := Call(z.Cluster, z.API.Incidents.GetIncident, &pb.GetIncidentRequest{Group: "db"}).GetIncident(); in.GetCause() != "standby db-1 exited" {
+			t.Errorf("got %v", in)
+		}
+	})
+}

@@ -57,7 +57,7 @@ func (k *group) clients() string {
 		return "commits are blocked; reads are not affected"
 	case failed >= 0.995:
 		return fmt.Sprintf("all %s fail (%s)%s", what, rate, waiting)
-	case k.down() && k.faults[0].Kind == problem.CannotWrite:
+	case k.down() && k.faults[0].Kind == problem.CannotWrite, len(k.faults) > 0 && k.faults[0].Kind == problem.WritesFrozen:
 		return "writes fail; reads may still work"
 	case failed >= noticeable:
 		return fmt.Sprintf("%s of the %s fail (%s in all)%s", problem.Percent(failed), what, rate, waiting)

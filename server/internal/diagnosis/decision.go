@@ -18,6 +18,19 @@ func CauseOf(d *forestall.Decision) (cause problem.Problem, ok bool) {
 	}
 	policy := then.Spec.WithDefaults().Policy
 	for _, m := range then.Members {
+		// Every standby must rejoin after a move, which is no fault of its own.
+		if d.Operation != forestall.PreProvision || m.ID != d.Destination || m.Role != forestall.RoleStandby || m.Seen == nil || !m.StaleSince.IsZero() {
+			continue
+		}
+		fault, ok := FaultOf(&m.Resource, m.Seen, d.At)
+		if !ok && m.Tier == forestall.Hot && !m.Seen.Ready { // it may still store the log, but the planner has given up on it
+			fault, ok = notReady(&m.Resource, m.Seen), true
+		}
+		if fault.Subject = "standby " + fault.Subject; ok {
+			return fault, true
+		}
+	}
+	for _, m := range then.Members {
 		if m.ID != d.Source || m.Seen == nil {
 			continue
 		}

@@ -62,6 +62,7 @@ type group struct {
 	failedStart     forestall.Operation // that attempt
 	risks           []problem.Problem
 	routes          []problem.Problem // of its routers
+	loop, repaired  *problem.Problem  // see findRecentRepairs
 	unexplained     *problem.Problem  // failed requests, if there is no other problem that clients notice
 	unrouted        bool              // no router is known to work
 }
@@ -83,6 +84,7 @@ func examine(in Input, g forestall.Group) *group {
 	if !g.Deleting && !g.Spec.Stopped() {
 		k.shared = k.sharedCause()
 		k.findRouteFaults()
+		k.findRecentRepairs()
 		k.unexplained = k.unexplainedFailures()
 	}
 	return k
@@ -110,6 +112,9 @@ func Of(in Input, g forestall.Group) *forestallpb.Diagnosis {
 	}
 	add(warning, k.risks...)
 	add(warning, k.standbyFaults()...)
+	if k.repaired != nil {
+		add(info, *k.repaired)
+	}
 	if p, ok := k.rolledBack(); ok {
 		add(info, p)
 	}

@@ -171,6 +171,64 @@ func TestOnlyAnUndoneRolloutIsCalledRolledBack(t *testing.T) {
 	}
 }
 
+func TestRejectedProbeIsNoReasonForARestart(t *testing.T) {
+	for status, served := range map[int]bool{401: false, 404: true, 500: true} {
+		in, g := shop(t)
+		failProbes(in, forestall.ProbeWrongResponse, status)
+		seen := in.View.Seen["shop-1"]
+		seen.Serving, seen.ClientsServed, seen.ErrorsSince = served, served, seen.FailingSince
+		in.View.Seen["shop-1"] = seen
+		want(t, in, g, `to its health check[^\n]*\n[^\n]*\ncheck the probe[^\n]* -> $`)
+	}
+}
+
+func TestRestartThatDoesNotEndIsAnOutageWithACause(t *testing.T) {
+	restart := statetest.Repairing(forestall.RollingRestart, forestall.Running, statetest.Noon)
+	restart.Operation.Step, restart.Operation.RequestedBy = "restart-shop-1", "ann"
+	in, g := shop(t, fsm.InitCluster{ID: "c1", LeaseTTL: 4 * time.Second, Rules: fsm.Newest}, restart)
+	failProbes(in, forestall.ProbeWrongResponse, 401)
+	want(t, in, g, `^critical\n.*\nprobe-fails: shop-1 returns HTTP 401.* -> forestall operation describe op2$`)
+	in.Now = statetest.Noon.Add(3 * time.Second)
+	want(t, in, g, `^info\n`)
+}
+
+func TestFrozenPrimaryIsReportedWithItsSetting(t *testing.T) {
+	in, g := shop(t)
+	seen := in.View.Seen["shop-1"]
+	seen.FrozenBy = "default_transaction_read_only"
+	in.View.Seen["shop-1"] = seen
+	want(t, in, g, `^warning\nwrites fail[^\n]*\nwrites-frozen: .*default_transaction_read_only is on\n[^\n]*\n[^\n]*turn that setting off[^\n]* -> $`)
+}
+
+func TestLimitThatIsReachedExplainsAnOverload(t *testing.T) {
+	in, g := shop(t)
+	seen := in.View.Seen["shop-1"]
+	seen.Service = facts.Service{Since: now.Add(-time.Minute), Lost: 26, Cause: facts.ByLoad}
+	in.View.Seen["shop-1"] = seen
+	in.Evidence = evidence{items: []forestall.Evidence{{Signal: "connections.used.forecast", Measure: 97, Limit: 97, Unit: "count", At: now}}}
+	want(t, in, g, `\nforecast: shop-1 has reached a limit: the number of connections is at 97 of 97\n.*\nstop the culprit[^\n]* -> forestall forecast shop$`)
+}
+
+func TestHostOfAnInstanceThatHasJustRestartedIsNotCalledSilent(t *testing.T) {
+	r := forestall.Resource{ID: "shop-1", Role: forestall.RoleServing, Phase: forestall.Steady, Health: forestall.Unknown}
+	for running, silent := range map[string]bool{"yes": false, "unknown": true} {
+		if _, ok := FaultOf(&r, &facts.Observation{At: now, Running: running}, now); ok != silent {
+			t.Errorf("running is %s: has a fault: %t", running, ok)
+		}
+	}
+}
+
+func TestInstanceThatTheRouterAvoidsHasAFault(t *testing.T) {
+	in, g := shop(t)
+	g.Route.Endpoints = append(g.Route.Endpoints, forestall.Endpoint{Resource: "shop-2", Weight: 100})
+	in.Traffic = &forestallpb.ClientTraffic{Requests: 10}
+	for reduction, pattern := range map[float64]string{40: `^\n`, 97: `^warning\n.*\navoided: shop-1 .*: it is slow\n.*\nrestart shop-1`} {
+		status := forestall.RouterStatus{Endpoints: []forestall.EndpointStatus{{Resource: "shop-1", Lost: reduction, Why: "it is slow"}}}
+		in.Evidence = evidence{routers: map[forestall.NodeID]forestall.RouterStatus{"n1": status}}
+		want(t, in, g, pattern)
+	}
+}
+
 // BenchmarkOf diagnoses one group in a state with 2,000 groups and 1,000 nodes.
 func BenchmarkOf(b *testing.B) {
 	var fleet []fsm.Command

@@ -10,6 +10,7 @@ import (
 	"github.com/forestall/forestall/internal/problem"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/facts"
+	"github.com/forestall/forestall/server/operation"
 )
 
 // Names of alerts.
@@ -30,13 +31,18 @@ var limitAlerts = []string{"NearlyFull", "LimitForecast", "LimitImminent"}
 // findFaults sets the group's faults and risks.
 func (k *group) findFaults() {
 	var lesser []problem.Problem
+	var restarting *forestall.Resource
 	for i := range k.resources {
 		r := &k.resources[i]
 		seen := k.View.Seen[r.ID]
 		if seen.StandsIn {
 			k.serving++
 		}
-		if !r.IsActive() || r.Stopped && k.op.ID != "" || fsm.Restarting(k.op) == r.ID && r.Health != forestall.HealthFailed {
+		if !r.IsActive() || r.Stopped && k.op.ID != "" {
+			continue
+		}
+		if fsm.Restarting(k.op) == r.ID && r.Health != forestall.HealthFailed {
+			restarting = r
 			continue
 		}
 		k.active++
@@ -55,7 +61,14 @@ func (k *group) findFaults() {
 			}
 			if risk, ok := Risk(k.Evidence, r, k.policy, k.Now); ok {
 				k.risks = append(k.risks, risk)
+			} else if avoided, ok := k.avoidance(r); ok {
+				lesser = append(lesser, avoided)
 			}
+		}
+	}
+	if restarting != nil && k.serving == 0 && k.Now.Sub(operation.StepStart(k.op)) > slowStep { // its planned pause has become an outage
+		if serves, fault := activeFault(restarting, new(k.View.Seen[restarting.ID]), k.Now); !serves {
+			k.active, k.faults = k.active+1, append(k.faults, fault)
 		}
 	}
 	k.faults = append(k.faults, lesser...)
@@ -136,7 +149,12 @@ func (k *group) sharedCause() *problem.Problem {
 			return &problem.Problem{Kind: problem.DependencyDown, Subject: string(id), Since: blocked.Since}
 		}
 	}
-	if len(k.faults) > 1 && len(k.faults) == k.active {
+	if first := k.faults[0]; k.Evidence != nil && (first.Cause == problem.ByLoad || first.Failure == forestall.ProbeBusy) {
+		if limit, ok := exhausted(k.Evidence, forestall.ResourceID(first.Subject), k.Now); ok {
+			return &limit
+		}
+	}
+	if len(k.faults) > 1 && len(k.faults) == k.active && k.faults[0].Cause != problem.ByProbe {
 		return &problem.Problem{Kind: problem.SameFault, Subject: string(k.id), Value: float64(k.active)}
 	}
 	return nil
@@ -153,7 +171,7 @@ func (k *group) causes() (all []problem.Problem) {
 		}
 		all = append(all, p)
 	}
-	for _, p := range []*problem.Problem{k.failure, k.unexplained} {
+	for _, p := range []*problem.Problem{k.failure, k.loop, k.unexplained} {
 		if p != nil {
 			all = append(all, *p)
 		}

@@ -16,9 +16,9 @@ func repairable(p problem.Problem) bool {
 	case problem.LosesWork:
 		return p.Cause == problem.ByInstance || p.Cause == problem.ByLink || p.Cause == ""
 	case problem.ProbeFails:
-		return p.Cause != problem.ByLoad
+		return p.Cause != problem.ByLoad && p.Cause != problem.ByProbe
 	}
-	return !slices.Contains([]problem.Kind{problem.Rejects, problem.LockWait, problem.NotReporting, problem.Recovering}, p.Kind)
+	return !slices.Contains([]problem.Kind{problem.Rejects, problem.LockWait, problem.WritesFrozen, problem.NotReporting, problem.Recovering}, p.Kind)
 }
 
 // repairs returns the steps for the worst fault. It offers only operations that the planner would accept from
@@ -76,7 +76,7 @@ func (k *group) repairs() (all []*step) {
 		all = append(all, k.readLog("find the cause in the log", fault.Subject))
 	}
 	all = append(all, costly...)
-	if blocker != nil && len(all) < 2 && !k.Decision.Predictive && !slices.Contains([]string{"hold", "retry", "still-failing", "cause"}, blocker.Name) {
+	if blocker != nil && len(all) < 2 && len(tried) > 0 && !k.Decision.Predictive && !slices.Contains([]string{"hold", "retry", "still-failing", "cause"}, blocker.Name) {
 		all = append(all, k.unblock(blocker))
 	}
 	return all

@@ -1,6 +1,7 @@
 package diagnosis
 
 import (
+	"strings"
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
@@ -11,7 +12,8 @@ import (
 // activeFault is facts.Serves, which also reports an agent's silence.
 func activeFault(r *forestall.Resource, seen *facts.Observation, now time.Time) (serves bool, fault problem.Problem) {
 	serves, fault = facts.Serves(r, seen, now)
-	if fault.Kind == "" && (seen.Silent || r.Health == forestall.Unknown && !r.Stopped && r.Phase == forestall.Steady) {
+	unobserved := facts.ConditionOf(r, false, seen, now).Process == facts.ProcessUnknown
+	if fault.Kind == "" && (seen.Silent || unobserved && r.Health == forestall.Unknown && !r.Stopped && r.Phase == forestall.Steady) {
 		fault = problem.Problem{Kind: problem.NotReporting, Subject: string(r.ID), Node: string(r.Node)}
 		if r.Health == forestall.Unknown {
 			fault.Since = r.HealthSince
@@ -59,10 +61,13 @@ func FaultOf(r *forestall.Resource, seen *facts.Observation, now time.Time) (fau
 	case is.Replication == facts.Stalled:
 		fault = problem.Problem{Kind: problem.NotReady, Subject: string(r.ID), Node: string(r.Node), Note: "it has stopped receiving the primary's log"}
 	case r.Claim == "" && is.Observed && !is.Ready && r.Tier == forestall.Hot && is.Replication == facts.NotReplicating:
-		fault = problem.Problem{Kind: problem.NotReady, Subject: string(r.ID), Node: string(r.Node), Since: seen.ReadyAt, Detail: seen.Why}
-		fault.Note = problem.Gist(seen.Why)
+		fault = notReady(r, seen)
 	}
 	return fault, fault.Kind != ""
+}
+
+func notReady(r *forestall.Resource, seen *facts.Observation) problem.Problem {
+	return problem.Problem{Kind: problem.NotReady, Subject: string(r.ID), Node: string(r.Node), Since: seen.ReadyAt, Note: problem.Gist(seen.Why), Detail: seen.Why}
 }
 
 // Reason returns why r is unhealthy, with current values. The stored reason has those of the last change of its state.
@@ -85,6 +90,18 @@ func lockWait(evidence Evidence, r *forestall.Resource, tolerance time.Duration,
 	for _, e := range evidence.Evidence(r.ID) {
 		if e.Signal == "connections.blocked_for.level" && e.Value > 0 && e.Measure >= tolerance.Seconds() && facts.Recent(e.At, now) {
 			return problem.Problem{Kind: problem.LockWait, Subject: string(r.ID), Node: string(r.Node), Value: e.Measure, Unit: "seconds"}, true
+		}
+	}
+	return problem.Problem{}, false
+}
+
+// exhausted returns a limit on connections, open files or a similar count that r has reached.
+func exhausted(evidence Evidence, r forestall.ResourceID, now time.Time) (problem.Problem, bool) {
+	for _, e := range evidence.Evidence(r) {
+		if e.Unit == "count" && e.Limit > 0 && e.Measure >= 0.98*e.Limit && strings.HasSuffix(e.Signal, ".forecast") && facts.Recent(e.At, now) {
+			return problem.Problem{
+				Kind: problem.Forecast, Subject: string(r), Name: e.Signal, Probability: 1, Value: e.Measure, Limit: e.Limit, Unit: e.Unit, When: &forestall.Forecast{},
+			}, true
 		}
 	}
 	return problem.Problem{}, false

@@ -3,7 +3,6 @@ package diagnosis
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -46,6 +45,8 @@ func (k *group) response() string {
 		return k.progress()
 	case k.Recovery != nil:
 		return "nothing: automation is suspended after a restore of the cluster state"
+	case k.loop != nil && !k.troubled():
+		return "the instance runs again for now, but the repairs have not removed the cause"
 	case k.unexplained != nil && !k.troubled():
 		return "it only reports this, because a restart or a move is not known to help"
 	case !k.troubled() && !k.fires(writesWait) && !k.fires(noStandbyReady) && len(k.standbyFaults()) == 0:
@@ -120,6 +121,9 @@ func (k *group) waiting() string {
 	if len(k.faults) == 0 {
 		return "it waits for a standby to recover"
 	}
+	if k.faults[0].Kind == problem.Avoided {
+		return "it sends the clients to the other instances"
+	}
 	if !repairable(k.faults[0]) {
 		return "it only reports this, because a restart or a move is not known to help"
 	}
@@ -155,7 +159,7 @@ func Describe(op forestall.Operation) string {
 	where := cmp.Or(string(op.Node), string(op.Environment))
 	switch op.Kind {
 	case forestall.PreProvision:
-		if slices.ContainsFunc(op.Steps, func(s forestall.StepRecord) bool { return s.Name == "rejoin" }) {
+		if Rejoins(op) {
 			return "the rejoin of " + string(op.Destination) + " as a standby"
 		}
 		return "the start of " + cmp.Or(string(op.Destination), "an instance") + problem.Prefixed(" on ", where)

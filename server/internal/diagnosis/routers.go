@@ -1,6 +1,9 @@
 package diagnosis
 
 import (
+	"maps"
+	"slices"
+
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/internal/problem"
 	"github.com/forestall/forestall/server/internal/facts"
@@ -41,4 +44,22 @@ func (k *group) findRouteFaults() {
 	k.routes = append(k.routes, lost[:min(len(lost), 1)]...)
 	// A fault can be a limit, while the router serves other clients.
 	k.unrouted = len(k.routes) > 0 && k.Traffic.GetRequests() == k.Traffic.GetErrors()
+}
+
+// avoidance returns a fault if a router sends r hardly any of its share. The instance then loses too few requests to
+// have a fault of another kind.
+func (k *group) avoidance(r *forestall.Resource) (problem.Problem, bool) {
+	const hardlyAny = 90 // percent of its weight
+	if k.Traffic.GetRequests() == 0 || len(k.Route.Endpoints) < 2 {
+		return problem.Problem{}, false
+	}
+	statuses := k.Evidence.Routers(k.id)
+	for _, node := range slices.Sorted(maps.Keys(statuses)) {
+		for _, e := range statuses[node].Endpoints {
+			if e.Resource == r.ID && e.Lost >= hardlyAny && k.View.Nodes[node].Connected {
+				return problem.Problem{Kind: problem.Avoided, Subject: string(r.ID), Node: string(r.Node), Name: string(node), Note: e.Why}, true
+			}
+		}
+	}
+	return problem.Problem{}, false
 }

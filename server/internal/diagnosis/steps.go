@@ -52,6 +52,8 @@ func (k *group) nextSteps() []*step {
 	case k.shared != nil && k.shared.Kind == problem.DependencyDown:
 		id := k.shared.Subject
 		all = append(all, &step{Text: "restore " + id + " first", Command: "forestall group describe " + id, Action: "describe", Subject: id})
+	case k.shared != nil && k.shared.AtLimit():
+		all = append(all, k.stopCulprit())
 	case k.shared != nil:
 		all = append(all, k.readLog(k.shared.Advice(), ""))
 	case k.unrouted && !k.down():
@@ -63,8 +65,8 @@ func (k *group) nextSteps() []*step {
 	case len(k.risks) > 0:
 		all = k.preventions()
 	}
-	if k.unexplained != nil {
-		all = append(all, k.readLog(k.unexplained.Advice(), ""))
+	if p := cmp.Or(k.loop, k.unexplained); p != nil && !slices.ContainsFunc(all, func(s *step) bool { return s.GetAction() == "logs" }) {
+		all = append(all, k.readLog(p.Advice(), ""))
 	}
 	if len(all) == 0 && k.op.ID == "" {
 		all = k.housekeeping()
@@ -235,6 +237,9 @@ func (k *group) housekeeping() (all []*step) {
 	if _, undone := k.rolledBack(); undone && len(all) == 0 {
 		all = append(all, describeOperation("read why, and fix the release before you roll it out again", k.State.LatestRollout(k.id).ID))
 	}
+	if k.repaired != nil && len(all) == 0 {
+		all = append(all, &step{Text: "find out why it needed the repair", Command: "forestall incident " + string(k.id)})
+	}
 	return all
 }
 
@@ -246,8 +251,12 @@ func (k *group) limitSteps() []*step {
 		case strings.Contains(a.Subject, "certificate."):
 			return []*step{{Text: "renew the certificate"}}
 		default:
-			return []*step{{Text: "stop the culprit, or raise the limit", Command: "forestall forecast " + string(k.id)}}
+			return []*step{k.stopCulprit()}
 		}
 	}
 	return nil
+}
+
+func (k *group) stopCulprit() *step {
+	return &step{Text: "stop the culprit, or raise the limit", Command: "forestall forecast " + string(k.id)}
 }

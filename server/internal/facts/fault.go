@@ -53,11 +53,16 @@ func faultAs(kind problem.Kind, r *forestall.Resource, seen *Observation) proble
 			p.Note = "after an I/O error, or because its disk is full"
 		}
 	case problem.CannotWrite:
-		if p.Note, p.Detail = "I/O errors, or a read-only file system", seen.FaultWhy; seen.Fault == forestall.FaultNoSpace {
+		if p.Note, p.Detail = problem.Gist(seen.FaultWhy), seen.FaultWhy; seen.Fault == forestall.FaultNoSpace {
 			p.Note = "its disk is full"
 		}
 	case problem.ProbeFails:
 		p.Name, p.Failure, p.Status, p.Note = seen.FailingProbe, seen.Failure, seen.FailureStatus, problem.Wrapped(seen.FailureWhy)
+		if rejected := p.Status/100 == 4; p.Failure == forestall.ProbeWrongResponse && (rejected || p.Status != 0 && seen.ClientsServed) {
+			p.Cause = problem.ByProbe
+		}
+	case problem.WritesFrozen:
+		p.Name, p.Since, p.Detail = seen.FrozenBy, time.Time{}, ""
 	case problem.LosesWork:
 		p.Since, p.Share, p.Cause = cmp.Or(seen.Service.Since, p.Since), float64(seen.Service.Lost)/100, seen.Service.Cause
 	case problem.Failed:

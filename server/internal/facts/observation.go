@@ -128,10 +128,11 @@ type Observation struct {
 	Unfenceable string `json:"unfenceable,omitempty"`
 	// Mismatch is forestall.DataState.Mismatch, or describes a checksum failure.
 	Mismatch string `json:"mismatch,omitempty"`
-	// Replaying, Unprotected and Overridden are those of forestall.DataState.
+	// Replaying, Unprotected, Overridden and FrozenBy are those of forestall.DataState.
 	Replaying   bool   `json:"replaying,omitempty"`
 	Unprotected string `json:"unprotected,omitempty"`
 	Overridden  string `json:"overridden,omitempty"`
+	FrozenBy    string `json:"frozen_by,omitempty"`
 	// Glass describes who promoted the resource with break-glass and why. It is empty
 	// otherwise.
 	Glass string    `json:"glass,omitempty"`

@@ -90,6 +90,8 @@ func Serves(r *forestall.Resource, seen *Observation, now time.Time) (serves boo
 		return true, trouble
 	case seen.Unreachable:
 		return seen.ClientsServed, as(problem.Unreachable)
+	case seen.FrozenBy != "":
+		return true, as(problem.WritesFrozen)
 	case seen.Rejecting:
 		return true, as(problem.Rejects)
 	}

@@ -53,3 +53,15 @@ func TestFailedRequestsAreCountedAtTheFinestResolution(t *testing.T) {
 		t.Errorf("got %q", got)
 	}
 }
+
+func TestSmallShareOfFailedRequestsIsAnIncident(t *testing.T) {
+	var store history.Store
+	for at := minute(0); at.Before(minute(1)); at = at.Add(time.Second) {
+		store.RecordTraffic(history.Meta{Group: "shop", Signal: "router.requests"}, at, 15)
+		store.RecordTraffic(history.Meta{Group: "shop", Signal: "router.errors"}, at, 1)
+	}
+	r := &record{Input: Input{Now: minute(1), History: store.QueryAll("shop", minute(1), time.Hour)}}
+	if r.addOutages(); len(merge(r.periods)) != 1 {
+		t.Errorf("got %v", r.periods)
+	}
+}

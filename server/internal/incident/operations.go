@@ -25,9 +25,11 @@ func (r *record) addDecisions() {
 		if !troubled || p.Kind == problem.NotReporting { // the same is seen for a moment after a start
 			continue
 		}
-		if r.causes = append(r.causes, cause{d.At, rankOf(p, &d), p.Sentence(d.At)}); !p.Since.IsZero() && p.Since.Before(d.At) {
-			r.periods = append(r.periods, period{p.Since, d.At, precedes})
+		sign := period{d.At, d.At, precedes}
+		if !p.Since.IsZero() && p.Since.Before(d.At) {
+			sign.from = p.Since
 		}
+		r.causes, r.periods = append(r.causes, cause{d.At, rankOf(p, &d), p.Sentence(d.At)}), append(r.periods, sign)
 		e := entry{at: d.At, kind: "decision", severity: warning, detail: d.Reason}
 		for _, m := range r.failed { // a decision has the time at which its pass began, which is before that pass's commits
 			if m.ID == d.Source && m.HealthSince.After(d.At) && m.HealthSince.Sub(d.At) < time.Second {
@@ -85,7 +87,7 @@ func (r *record) addOperation(op forestall.Operation) {
 	p, troubled := diagnosis.CauseOf(&d)
 	repairs := op.Kind == forestall.Failover || op.Kind == forestall.Restart
 	span := period{op.CreatedAt, op.EndedAt, follows}
-	if repairs || op.Predictive || troubled && slices.Contains(moves, op.Kind) && p.Kind != problem.NotReporting {
+	if repairs || op.Predictive || troubled && (slices.Contains(moves, op.Kind) || diagnosis.Rejoins(op) && p.Kind != problem.Forecast) && p.Kind != problem.NotReporting {
 		span.role = opens
 	}
 	began := strings.Replace(" began "+diagnosis.Describe(op), "the start of", "to start", 1)

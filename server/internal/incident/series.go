@@ -52,9 +52,6 @@ type outage struct {
 	coarse        bool    // failed is an upper bound, because a long interval holds its highest rate
 }
 
-// severe is the share of failed requests that opens an incident.
-const severe = 0.2
-
 func (r *record) addOutages() {
 	requests := map[time.Time]float64{}
 	for _, s := range r.samples(signal("router.requests")) {
@@ -73,7 +70,7 @@ func (r *record) addOutages() {
 	}
 	for i := range r.outages {
 		o := &r.outages[i]
-		if o.role = precedes; o.worst >= severe && o.failed >= diagnosis.FewestFailed {
+		if o.role = precedes; o.failed >= diagnosis.FewestFailed {
 			o.role = opens
 			r.causes = append(r.causes, cause{o.from, fromOther + 1, "requests failed, and no instance was found to be at fault"})
 		}

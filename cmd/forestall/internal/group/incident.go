@@ -42,8 +42,9 @@ func IncidentCommand(env *cli.Env) *cobra.Command {
 			case err != nil:
 				return err
 			case r.GetIncident() == nil && (*markdown || *at != ""):
-				when := format.If(*at != "", " at "+*at)
-				return fmt.Errorf("incident of %s%s: %w; forestall incident %[1]s lists the known ones", args[0], when, forestall.ErrUnknown)
+				when := format.If(*at != "", " that began by "+*at)
+				others := format.If(len(r.GetIncidents()) > 0, "; omit --at to list the known ones")
+				return fmt.Errorf("%s has no recorded incident%s%s: %w", args[0], when, others, forestall.ErrUnknown)
 			}
 			return env.Show(r, func(w io.Writer) {
 				if *markdown {

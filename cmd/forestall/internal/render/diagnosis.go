@@ -14,12 +14,12 @@ import (
 // shownProblems is how many problems the brief form lists.
 const shownProblems = 4
 
-// Troubled reports whether the diagnosis of g shows an outage, a fault or a risk, and not just an alert or a rollout.
+// Troubled reports whether the diagnosis of g shows an outage, a fault or a risk, and not just an alert, a rollout or a past repair.
 // Without a diagnosis, as from an earlier server or a follower, the stored fault decides.
 func Troubled(g *forestallpb.Group) bool {
 	d := g.GetDiagnosis()
 	return d == nil && g.GetFault() != "" || d.GetSeverity() == "critical" || slices.ContainsFunc(d.GetProblems(), func(p *forestallpb.Problem) bool {
-		return p.GetKind() != string(problem.Alert) && p.GetKind() != string(problem.RolledBack)
+		return !slices.Contains([]problem.Kind{problem.Alert, problem.RolledBack, problem.Repaired}, problem.Kind(p.GetKind()))
 	})
 }
 
