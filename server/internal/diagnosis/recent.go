@@ -31,13 +31,16 @@ func (k *group) findRecentRepairs() {
 		if n := len(faults); n >= loopFrom {
 			last := faults[n-1]
 			k.loop = &problem.Problem{
-				Kind: problem.KeepsFailing, Subject: string(k.id), Value: float64(n), Within: recentFor, Since: last.Since, Note: last.Sentence(k.Now), Detail: last.Detail,
+				Kind: problem.KeepsFailing, Subject: string(k.id), Value: float64(n), Within: recentFor,
+				Since: last.Since, Note: last.Sentence(k.Now), Detail: last.Detail,
 			}
 		}
 	}
 	if faults := k.causesOf(rejoins); len(faults) > 0 && len(k.standbyFaults()) == 0 {
 		last := faults[len(faults)-1]
-		k.repaired = &problem.Problem{Kind: problem.Repaired, Subject: last.Subject, Node: last.Node, Since: last.Since, Note: last.Sentence(k.Now), Detail: last.Detail}
+		k.repaired = &problem.Problem{
+			Kind: problem.Repaired, Subject: last.Subject, Node: last.Node, Since: last.Since, Note: last.Sentence(k.Now), Detail: last.Detail,
+		}
 	}
 }
 

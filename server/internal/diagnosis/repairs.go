@@ -76,7 +76,8 @@ func (k *group) repairs() (all []*step) {
 		all = append(all, k.readLog("find the cause in the log", fault.Subject))
 	}
 	all = append(all, costly...)
-	if blocker != nil && len(all) < 2 && len(tried) > 0 && !k.Decision.Predictive && !slices.Contains([]string{"hold", "retry", "still-failing", "cause"}, blocker.Name) {
+	if blocker != nil && len(all) < 2 && len(tried) > 0 && !k.Decision.Predictive &&
+		!slices.Contains([]string{"hold", "retry", "still-failing", "cause"}, blocker.Name) {
 		all = append(all, k.unblock(blocker))
 	}
 	return all

@@ -67,7 +67,9 @@ func FaultOf(r *forestall.Resource, seen *facts.Observation, now time.Time) (fau
 }
 
 func notReady(r *forestall.Resource, seen *facts.Observation) problem.Problem {
-	return problem.Problem{Kind: problem.NotReady, Subject: string(r.ID), Node: string(r.Node), Since: seen.ReadyAt, Note: problem.Gist(seen.Why), Detail: seen.Why}
+	return problem.Problem{
+		Kind: problem.NotReady, Subject: string(r.ID), Node: string(r.Node), Since: seen.ReadyAt, Note: problem.Gist(seen.Why), Detail: seen.Why,
+	}
 }
 
 // Reason returns why r is unhealthy, with current values. The stored reason has those of the last change of its state.
@@ -100,7 +102,8 @@ func exhausted(evidence Evidence, r forestall.ResourceID, now time.Time) (proble
 	for _, e := range evidence.Evidence(r) {
 		if e.Unit == "count" && e.Limit > 0 && e.Measure >= 0.98*e.Limit && strings.HasSuffix(e.Signal, ".forecast") && facts.Recent(e.At, now) {
 			return problem.Problem{
-				Kind: problem.Forecast, Subject: string(r), Name: e.Signal, Probability: 1, Value: e.Measure, Limit: e.Limit, Unit: e.Unit, When: &forestall.Forecast{},
+				Kind: problem.Forecast, Subject: string(r), Name: e.Signal, Probability: 1,
+				Value: e.Measure, Limit: e.Limit, Unit: e.Unit, When: &forestall.Forecast{},
 			}, true
 		}
 	}

@@ -87,7 +87,8 @@ func (r *record) addOperation(op forestall.Operation) {
 	p, troubled := diagnosis.CauseOf(&d)
 	repairs := op.Kind == forestall.Failover || op.Kind == forestall.Restart
 	span := period{op.CreatedAt, op.EndedAt, follows}
-	if repairs || op.Predictive || troubled && (slices.Contains(moves, op.Kind) || diagnosis.Rejoins(op) && p.Kind != problem.Forecast) && p.Kind != problem.NotReporting {
+	responds := slices.Contains(moves, op.Kind) || diagnosis.Rejoins(op) && p.Kind != problem.Forecast
+	if repairs || op.Predictive || troubled && responds && p.Kind != problem.NotReporting {
 		span.role = opens
 	}
 	began := strings.Replace(" began "+diagnosis.Describe(op), "the start of", "to start", 1)
