@@ -72,7 +72,7 @@ func read(in Input, g forestall.Group) *group {
 	if op, ok := in.State.Operation(g.Operation); ok && !op.State.Final() {
 		k.op = op
 	}
-	if !g.Deleting && !g.Spec.Stopped() {
+	if k.shouldServe() {
 		k.findFaults()
 	}
 	return k
@@ -81,11 +81,9 @@ func read(in Input, g forestall.Group) *group {
 // examine is read, with the causes that lie outside the group's instances.
 func examine(in Input, g forestall.Group) *group {
 	k := read(in, g)
-	if !g.Deleting && !g.Spec.Stopped() {
+	if k.shouldServe() {
 		k.shared = k.sharedCause()
 		k.findRouteFaults()
-		k.findRecentRepairs()
-		k.unexplained = k.unexplainedFailures()
 	}
 	return k
 }
@@ -93,6 +91,10 @@ func examine(in Input, g forestall.Group) *group {
 // Of returns the diagnosis of g.
 func Of(in Input, g forestall.Group) *forestallpb.Diagnosis {
 	k := examine(in, g)
+	if k.shouldServe() { // Repair skips these, because the alert rules call it in every scan
+		k.findRecentRepairs()
+		k.unexplained = k.unexplainedFailures()
+	}
 	out := &forestallpb.Diagnosis{Clients: k.clients(), Traffic: in.Traffic, Rollout: k.rolloutState()}
 	add := func(severity string, all ...problem.Problem) {
 		for _, p := range all {
@@ -144,6 +146,8 @@ func message(p problem.Problem, now time.Time) *forestallpb.Problem {
 		Headline: p.Headline(now), Detail: p.Detail, Output: p.Output(),
 	}
 }
+
+func (k *group) shouldServe() bool { return !k.Deleting && !k.Spec.Stopped() }
 
 // down reports whether the group should serve, and none of its instances does.
 func (k *group) down() bool { return k.serving == 0 && len(k.faults) > 0 }

@@ -49,9 +49,12 @@ func (k *group) findFaults() {
 		switch serves, fault := activeFault(r, &seen, k.Now); {
 		case !serves:
 			k.faults = append(k.faults, fault)
-		case fault.Kind != "":
+		case fault.Kind != "" && fault.Kind != problem.WritesFrozen: // its score would only repeat the fault
 			k.serving, lesser = k.serving+1, append(lesser, fault)
 		default:
+			if fault.Kind != "" {
+				lesser = append(lesser, fault)
+			}
 			k.serving++
 			if k.Evidence == nil {
 				continue
@@ -183,7 +186,7 @@ func (k *group) causes() (all []problem.Problem) {
 func (k *group) standbyFaults() (all []problem.Problem) {
 	for i := range k.resources {
 		r, seen := &k.resources[i], k.View.Seen[k.resources[i].ID]
-		if fault, ok := FaultOf(r, &seen, k.Now); ok && !r.IsActive() && !k.Deleting && !k.Spec.Stopped() &&
+		if fault, ok := FaultOf(r, &seen, k.Now); ok && !r.IsActive() && k.shouldServe() &&
 			!(k.down() && (fault.Kind == problem.NotReady || fault.Kind == problem.ProbeFails)) &&
 			!slices.ContainsFunc(k.faults, func(p problem.Problem) bool { return p.Subject == fault.Subject }) {
 			fault.Subject = "standby " + fault.Subject
