@@ -129,6 +129,9 @@ func incomplete(k *situation.Group, reason string) forestall.Protection {
 	complete, node := provisioned(k)
 	d := policy.Choose(k)
 	blocked := d.Proposal.Place != nil && d.Vetoed() != nil
+	if blocked && d.Vetoed().Name == "freshness" { // a new instance is active before its first report
+		return whileSettling(k, unprotected(guard, reason, d.Vetoed().Lifts))
+	}
 	underway := len(k.Provisioning) > 0 || !blocked && k.Attempt(forestall.PreProvision).Why == ""
 	switch {
 	case node == "" || k.Floor() == 0:

@@ -75,6 +75,7 @@ func TestProtectionIsPendingOnlyIfNoOperatorIsNeeded(t *testing.T) {
 		in.Spec.Standbys[0].When.Always, in.Members = true, in.Members[:1]
 	}
 	unprobed := func(in *situation.Snapshot) { in.Members[0].Seen.PassingFrom = nil }
+	unreported := func(in *situation.Snapshot) { in.Members[0].Seen, in.Members[0].Score = nil, nil }
 	lose := func(in *situation.Snapshot) { in.Places[1].Nodes[0].Connected = false }
 	formerUnit := func(in *situation.Snapshot) {
 		in.Spec.Driver, in.Spec.Standbys = "systemd", nil
@@ -96,6 +97,8 @@ func TestProtectionIsPendingOnlyIfNoOperatorIsNeeded(t *testing.T) {
 		"no permanent standby":   {changes{noStandby, func(in *situation.Snapshot) { in.Spec.Standbys[0].When.Always = false }}, false, "add a rule"},
 		"probes are starting":    {changes{unprobed, func(in *situation.Snapshot) { in.Members[0].PhaseSince = in.Now }}, true, "wait a few seconds"},
 		"probes never started":   {changes{unprobed}, false, "check that"},
+		"no report yet":          {changes{noStandby, unreported, func(in *situation.Snapshot) { in.Members[0].PhaseSince = in.Now }}, true, "wait a few seconds"},
+		"no report for long":     {changes{noStandby, unreported}, false, "check the agent"},
 		"the other host is off":  {changes{noStandby, lose}, false, "start west-1"},
 		"the standby's host off": {changes{lose, func(in *situation.Snapshot) { in.Members[1].Health = forestall.HealthFailed }}, false, "start west-1"},
 		"a strict pair":          {changes{strict}, false, "add a standby"},
