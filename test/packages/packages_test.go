@@ -60,7 +60,7 @@ func (s *site) checkMistakes() {
 		s.Error("a repeated bootstrap changed the server")
 	}
 	const serverToken, agentToken = " -token $(forestall token create --role server)", " -token $(forestall token create --environment east)"
-	s.fails(workstation, "forestall-server join -servers s1 -id s2"+serverToken, "already has a server s2")
+	s.fails(workstation, "forestall-server join -servers s1 -id s2"+serverToken, "server s2: already exists")
 	s.fails(workstation, "forestall-agent join -servers s1 -node e1"+agentToken, "e1")
 	s.fails(workstation, "forestall-agent join -servers s1"+serverToken, "not to agent")
 	s.await(workstation, "find /etc/forestall /var/lib/forestall* -type f ! -name lock", `^$`)
@@ -221,13 +221,13 @@ func TestOtherPackageFormats(t *testing.T) {
 		{"source", "/opt/my tools", "cd ../../..; tools/package/install.sh '' '/opt/my tools'", ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			s := newSite(t, "s2")
-			s.run("s2", "cd %q; %s", s.packages("v0.0.1"), c.install)
-			s.run("s2", `cd %q; source share/bash-completion/completions/forestall
+			s := newSite(t, "s1") // the ID in the example, whose data directory must be its own
+			s.run("s1", "cd %q; %s", s.packages("v0.0.1"), c.install)
+			s.run("s1", `cd %q; source share/bash-completion/completions/forestall
 				for role in server agent; do bin/forestall-$role -config share/doc/forestall/examples/$role.yaml -check-config; done`, c.prefix)
-			s.run("s2", "systemd-run --unit demo --uid nobody %q dev --scenario kill --headless", c.prefix+"/bin/forestall")
-			s.await("s2", "ps -o args= -C shop || journalctl --unit demo", "shop serve")
-			s.run("s2", "systemctl stop demo; %s", c.remove)
+			s.run("s1", "systemd-run --unit demo --uid nobody %q dev --scenario kill --headless", c.prefix+"/bin/forestall")
+			s.await("s1", "ps -o args= -C shop || journalctl --unit demo", "shop serve")
+			s.run("s1", "systemctl stop demo; %s", c.remove)
 		})
 	}
 }
