@@ -93,7 +93,7 @@ type DataState struct {
 	// Overridden describes the settings of an administrator that Forestall has reversed or does not keep.
 	// Each line has the form "setting: explanation".
 	Overridden string `json:"overridden,omitempty"`
-	// FrozenBy names the setting that makes this writer reject its clients' writes, or is empty.
+	// FrozenBy names the setting that makes this writer reject its clients' writes. It is empty if the spec declares that.
 	FrozenBy string `json:"frozen_by,omitempty"`
 }
 

@@ -20,7 +20,7 @@ type memory struct {
 	archive    cell[*archiveWatch]
 	slotCopies cell[slotCopyState]
 	client     cell[[sha256.Size]byte] // see clientDigest
-	frozen     cell[bool]              // the configuration turns freezeSetting on
+	frozen     cell[bool]              // freezeSetting is on, but not in the spec
 	restarting cell[bool]              // the driver restarts the standby outside a task
 }
 

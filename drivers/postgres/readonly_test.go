@@ -67,4 +67,11 @@ func TestReadOnlySettingSurvivesSwitchover(t *testing.T) {
 	must(t, two, "ALTER SYSTEM RESET default_transaction_read_only")
 	b.exchange(t, two, one)
 	await(one, "off")
+
+	two.Spec.Postgres.Settings = map[string]string{"default_transaction_read_only": "on"}
+	b.mustReload(t, two)
+	await(two, "on")
+	if by := b.Observe(t, two).Data.FrozenBy; by != "" {
+		t.Errorf("a freeze that the spec declares is reported, by %s", by)
+	}
 }
