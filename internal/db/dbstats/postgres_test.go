@@ -17,6 +17,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/internal/db/pglogin"
+	"github.com/forestall/forestall/internal/host/local"
 	"github.com/forestall/forestall/internal/testkit/need"
 	"github.com/forestall/forestall/internal/testkit/pgtest"
 )
@@ -111,9 +112,11 @@ func TestOnlyAWaitThatCanBlockOthersIsTimed(t *testing.T) {
 		c := session()
 		waiting.Go(func() { _, _ = c.Exec(t.Context(), statement); _ = c.Close(t.Context()) })
 		var got map[string]float64
-		for got["connections.blocked"] <= float64(i) {
-			time.Sleep(10 * time.Millisecond)
+		if err := local.Until(t.Context(), time.Minute, "a wait of "+statement, func(context.Context) (bool, error) {
 			got = querySeries(t, d, s.Dir, noon)
+			return got["connections.blocked"] > float64(i), nil
+		}); err != nil {
+			t.Fatal(err)
 		}
 		if timed := got["connections.blocked_for"] > 0; timed != (statement == "TRUNCATE t") {
 			t.Errorf("%s: timed is %t", statement, timed)
