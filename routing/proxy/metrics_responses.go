@@ -16,7 +16,7 @@ import (
 
 var (
 	responsesDesc = prometheus.NewDesc("forestall_router_responses_total", "HTTP requests and gRPC calls to each endpoint, by result (ok, error). An error is a server error, a failed connection or a missing response.", []string{"group", "resource", "result"}, nil)
-	latencyDesc   = prometheus.NewDesc("forestall_router_response_seconds", "Time until each endpoint began to respond. With protocol tcp, only the first response of a connection counts.", []string{"group", "resource"}, nil)
+	latencyDesc   = prometheus.NewDesc("forestall_router_response_seconds", "Time until each endpoint began to respond, except to declared long polls. With protocol tcp, only the first response of a connection counts.", []string{"group", "resource"}, nil)
 	requestsDesc  = prometheus.NewDesc("forestall_router_requests_total",
 		"Client requests that have ended, by HTTP or gRPC status and by outcome (completed, failed, unanswered, refused, abandoned, cut). Outside HTTP, a connection is one request.",
 		[]string{"group", "status", "outcome"}, nil)
