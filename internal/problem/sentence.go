@@ -89,7 +89,7 @@ func (p Problem) Predicate() string {
 	case LosesWork:
 		return "fails " + Percent(p.Share) + " of its requests" + causes[p.Cause]
 	case Avoided:
-		return "serves so poorly that the router on " + p.Name + " avoids it: " + p.Note
+		return "gets almost no traffic, because the router on " + p.Name + " has reduced its weight: " + p.Note
 	case Rejects:
 		return "fails requests of a kind that it has never served"
 	case LockWait:
@@ -174,9 +174,9 @@ func (p Problem) Advice() string {
 	case CannotWrite:
 		return "free or repair the storage of " + p.Subject + " on " + p.Node
 	case WritesFrozen:
-		return "unless the freeze is intended, turn that setting off in the spec, or with ALTER SYSTEM RESET and a reload"
+		return "unless the freeze is intended, turn that setting off with ALTER SYSTEM RESET or in postgresql.conf, and reload"
 	case KeepsFailing:
-		return "fix the cause; its log should show that"
+		return "find the cause of the failures in the log"
 	case Busy:
 		return "check whether it is starting, or busy with a slow command or request"
 	case LockWait:

@@ -18,16 +18,24 @@ const (
 	trafficSpan = 10 * time.Second
 )
 
+// interrupting lists the kinds of operation that take an active instance out of service.
+var interrupting = []forestall.OperationKind{
+	forestall.Switchover, forestall.Failover, forestall.Failback, forestall.Migrate, forestall.Restart, forestall.RollingRestart,
+}
+
 // unexplainedFailures returns the failed requests as a problem, or nil if they are few or have a known cause. That
-// includes an operation that has just ended an outage.
+// includes a running move or restart, and an operation that has just ended an outage.
 func (k *group) unexplainedFailures() *problem.Problem {
 	failed := k.Traffic.GetErrors()
 	share := failed / max(k.Traffic.GetRequests(), 1e-9)
 	if share < FailingShare || failed*trafficSpan.Seconds() < FewestFailed || len(k.causes()) > 0 || k.fires(overloaded) || k.fires(writesWait) {
 		return nil
 	}
+	if slices.Contains(interrupting, k.op.Kind) && !k.awaitsOperator() {
+		return nil
+	}
 	for op := range k.State.History(k.id) {
-		if op.Kind != forestall.Drill && (!op.State.Final() || k.Now.Sub(op.EndedAt) < trafficSpan+2*time.Second) {
+		if op.Kind != forestall.Drill && op.State.Final() && k.Now.Sub(op.EndedAt) < trafficSpan+2*time.Second {
 			return nil
 		}
 	}

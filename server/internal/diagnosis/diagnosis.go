@@ -65,6 +65,8 @@ type group struct {
 	loop, repaired  *problem.Problem  // see findRecentRepairs
 	unexplained     *problem.Problem  // failed requests, if there is no other problem that clients notice
 	unrouted        bool              // no router is known to work
+
+	statuses map[forestall.NodeID]forestall.RouterStatus // see routerStatuses
 }
 
 func read(in Input, g forestall.Group) *group {
@@ -92,8 +94,8 @@ func examine(in Input, g forestall.Group) *group {
 func Of(in Input, g forestall.Group) *forestallpb.Diagnosis {
 	k := examine(in, g)
 	if k.shouldServe() { // Repair skips these, because the alert rules call it in every scan
+		k.unexplained = k.unexplainedFailures() // first, because past repairs do not explain current failures
 		k.findRecentRepairs()
-		k.unexplained = k.unexplainedFailures()
 	}
 	out := &forestallpb.Diagnosis{Clients: k.clients(), Traffic: in.Traffic, Rollout: k.rolloutState()}
 	add := func(severity string, all ...problem.Problem) {

@@ -89,6 +89,19 @@ func TestFailedRequestsAreAProblemAlthoughTheChecksPass(t *testing.T) {
 	want(t, in, g, `^\n60 % of`)
 }
 
+func TestUnrelatedOperationDoesNotHideFailedRequests(t *testing.T) {
+	in, g := shop(t, statetest.AddingStandby())
+	in.Traffic = &forestallpb.ClientTraffic{Requests: 100, Errors: 90}
+	want(t, in, g, `^critical\n[^\n]*\nfailed-requests: .* -> forestall logs shop$`)
+}
+
+func TestFailedRequestsDoNotHideTheStepForALimit(t *testing.T) {
+	in, g := shop(t)
+	in.Traffic = &forestallpb.ClientTraffic{Requests: 100, Errors: 8}
+	in.Alerts = []forestall.Alert{{Name: "NearlyFull", Severity: "warning", Group: "shop", Subject: "shop-1/disk.used"}}
+	want(t, in, g, `-> forestall forecast shop\n.* -> forestall logs shop$`)
+}
+
 func TestBriefSilenceOfARouterIsNoOutage(t *testing.T) {
 	in, g := shop(t)
 	in.View.Nodes["n1"] = scheduler.NodeObservation{Since: now.Add(-2 * time.Second)}

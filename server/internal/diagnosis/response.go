@@ -13,6 +13,8 @@ import (
 	"github.com/forestall/forestall/server/scheduler"
 )
 
+const onlyReports = "it only reports this, because a restart or a move is not known to help"
+
 func (k *group) awaitsOperator() bool { return k.op.ID != "" && operation.AwaitsOperator(k.op, k.Now) }
 
 // troubled reports whether an active instance has a fault or a risk, or is missing.
@@ -45,12 +47,8 @@ func (k *group) response() string {
 		return k.progress()
 	case k.Recovery != nil:
 		return "nothing: automation is suspended after a restore of the cluster state"
-	case k.loop != nil && !k.troubled():
-		return "the instance runs again for now, but the repairs have not removed the cause"
-	case k.unexplained != nil && !k.troubled():
-		return "it only reports this, because a restart or a move is not known to help"
 	case !k.troubled() && !k.fires(writesWait) && !k.fires(noStandbyReady) && len(k.standbyFaults()) == 0:
-		return k.afterRollback()
+		return k.whileIdle()
 	case d.Operation != "":
 		return "it is about to start " + article(problem.Noun(d.Operation))
 	case recommended != "":
@@ -78,8 +76,14 @@ func (k *group) retries() bool {
 		k.Now.Sub(k.failure.Since) < time.Minute && problem.Recommended(&k.Decision) == ""
 }
 
-func (k *group) afterRollback() string {
-	if _, undone := k.rolledBack(); undone {
+// whileIdle is the response if no resource has a fault or a risk right now.
+func (k *group) whileIdle() string {
+	switch _, undone := k.rolledBack(); {
+	case k.loop != nil:
+		return "it has restarted or replaced the instance after each failure"
+	case k.unexplained != nil:
+		return onlyReports
+	case undone:
 		return "it has returned to the previous release"
 	}
 	return ""
@@ -125,7 +129,7 @@ func (k *group) waiting() string {
 		return "it sends the clients to the other instances"
 	}
 	if !repairable(k.faults[0]) {
-		return "it only reports this, because a restart or a move is not known to help"
+		return onlyReports
 	}
 	return "it does not count the instance as failed yet, and waits for more evidence"
 }

@@ -17,17 +17,13 @@ const reconnectWithin = 2 * facts.EvidenceTTL
 // router works, because every node of a large environment may be a router.
 func (k *group) findRouteFaults() {
 	refuses := map[forestall.NodeID]bool{}
-	var statuses map[forestall.NodeID]forestall.RouterStatus
 	for _, f := range k.RouteFaults {
 		if f.Group != k.id {
 			continue
 		}
-		if statuses == nil {
-			statuses = k.Evidence.Routers(k.id)
-		}
-		node := string(f.Node)
+		node, status := string(f.Node), k.routerStatuses()[f.Node]
 		k.routes = append(k.routes, problem.Problem{Kind: problem.RouteFails, Subject: node, Node: node, Note: f.Error})
-		refuses[f.Node] = statuses[f.Node].Error != "" || statuses[f.Node].ReadError == "" // or else only the read-only address fails
+		refuses[f.Node] = status.Error != "" || status.ReadError == "" // or else only the read-only address fails
 	}
 	if len(k.Route.Endpoints) == 0 || k.Now.Sub(k.View.Since) < reconnectWithin {
 		return
@@ -53,7 +49,7 @@ func (k *group) avoidance(r *forestall.Resource) (problem.Problem, bool) {
 	if k.Traffic.GetRequests() == 0 || len(k.Route.Endpoints) < 2 {
 		return problem.Problem{}, false
 	}
-	statuses := k.Evidence.Routers(k.id)
+	statuses := k.routerStatuses()
 	for _, node := range slices.Sorted(maps.Keys(statuses)) {
 		for _, e := range statuses[node].Endpoints {
 			if e.Resource == r.ID && e.Lost >= hardlyAny && k.View.Nodes[node].Connected {
@@ -62,4 +58,12 @@ func (k *group) avoidance(r *forestall.Resource) (problem.Problem, bool) {
 		}
 	}
 	return problem.Problem{}, false
+}
+
+// routerStatuses copies the routers' reports from the evidence, at most once per diagnosis.
+func (k *group) routerStatuses() map[forestall.NodeID]forestall.RouterStatus {
+	if k.statuses == nil {
+		k.statuses = k.Evidence.Routers(k.id)
+	}
+	return k.statuses
 }

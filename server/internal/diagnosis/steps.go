@@ -65,11 +65,11 @@ func (k *group) nextSteps() []*step {
 	case len(k.risks) > 0:
 		all = k.preventions()
 	}
-	if p := cmp.Or(k.loop, k.unexplained); p != nil && !slices.ContainsFunc(all, func(s *step) bool { return s.GetAction() == "logs" }) {
-		all = append(all, k.readLog(p.Advice(), ""))
-	}
 	if len(all) == 0 && k.op.ID == "" {
 		all = k.housekeeping()
+	}
+	if p := cmp.Or(k.loop, k.unexplained); p != nil && !slices.ContainsFunc(all, func(s *step) bool { return s.GetAction() == "logs" }) {
+		all = append(all, k.readLog(p.Advice(), ""))
 	}
 	return all[:min(len(all), maxSteps)]
 }
@@ -238,7 +238,7 @@ func (k *group) housekeeping() (all []*step) {
 		all = append(all, describeOperation("read why, and fix the release before you roll it out again", k.State.LatestRollout(k.id).ID))
 	}
 	if k.repaired != nil && len(all) == 0 {
-		all = append(all, &step{Text: "find out why it needed the repair", Command: "forestall incident " + string(k.id)})
+		all = append(all, &step{Text: "look for the cause of that fault in the timeline", Command: "forestall incident " + string(k.id)})
 	}
 	return all
 }
