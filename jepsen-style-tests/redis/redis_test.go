@@ -93,6 +93,42 @@ func TestUnreachableReplicaKeepsTheWritesThatThePrimaryLost(t *testing.T) {
 	s.wantKept(1)
 }
 
+// The first restart starts the replica for the comparison, and then fails.
+func TestMemoryOnlyPairRecoversFromAPowerCutAfterAFailedRestart(t *testing.T) {
+	s := newSite(t, 1, "", "east", "west")
+	s.apply("", `appendonly: "no", save: "1 1"`, "east", "west")
+	s.check(s.add(100, 1))
+	<-time.After(5 * time.Second) // for the reload and the snapshots
+	saved := s.added
+	s.apply("", `appendonly: "no", save: "3600 1"`, "east", "west")
+	<-time.After(3 * time.Second)
+	s.check(s.add(100, 1))
+	<-time.After(15 * time.Second) // so that the snapshots are outdated
+	s.lose("east")
+	s.lose("west")
+	<-time.After(15 * time.Second)
+	s.bringBack("west")
+	<-time.After(10 * time.Second)
+	var snapshot string
+	s.bringBack("east", func() {
+		files, _ := filepath.Glob(s.hosts["east"].Path("resources/*/data/*.rdb"))
+		if len(files) != 1 {
+			t.Fatalf("snapshots: %v", files)
+		}
+		snapshot = files[0]
+		s.check(errors.Join(os.Rename(snapshot, snapshot+".intact"), os.WriteFile(snapshot, []byte("damaged"), 0o644)))
+	})
+	s.until("a restart has failed", func() error {
+		if out := s.cli("operation", "list", "--group", group); !strings.Contains(out, "failed") {
+			return errors.New(out)
+		}
+		return nil
+	})
+	s.check(os.Rename(snapshot+".intact", snapshot))
+	s.wantMembers(saved)
+	s.awaitReplicas(1)
+}
+
 func TestDescribeNamesTheBufferLimitThatPreventsASynchronization(t *testing.T) {
 	s := newSite(t, 1, "", "east")
 	s.addNode("west")

@@ -31,12 +31,18 @@ func TestRestartOfMemoryOnlyPrimaryCannotEraseStandbyData(t *testing.T) {
 		want   forestall.OperationKind
 		reason string
 	}{
-		"auto":                        {autonomy(forestall.Auto, forestall.Drill), forestall.Failover, ""},
-		"automatic failover":          {autonomy(forestall.Auto, forestall.Failover), forestall.Failover, ""},
-		"approve":                     {autonomy(forestall.Approve, forestall.Restart), forestall.Failover, "approval needed"},
-		"recommend":                   {autonomy(forestall.Recommend, forestall.Restart), "", "recommendation: fail over"},
-		"started outside Forestall":   {func(in *situation.Snapshot) { in.Members[0].Seen.Running, in.Members[0].Seen.ReadOnly = "yes", true }, forestall.Failover, ""},
-		"standby is not ready":        {func(in *situation.Snapshot) { in.Members[1].Phase = forestall.Provisioning }, "", "group failover"},
+		"auto":                      {autonomy(forestall.Auto, forestall.Drill), forestall.Failover, ""},
+		"automatic failover":        {autonomy(forestall.Auto, forestall.Failover), forestall.Failover, ""},
+		"approve":                   {autonomy(forestall.Approve, forestall.Restart), forestall.Failover, "approval needed"},
+		"recommend":                 {autonomy(forestall.Recommend, forestall.Restart), "", "recommendation: fail over"},
+		"started outside Forestall": {func(in *situation.Snapshot) { in.Members[0].Seen.Running, in.Members[0].Seen.ReadOnly = "yes", true }, forestall.Failover, ""},
+		"standby is not ready":      {func(in *situation.Snapshot) { in.Members[1].Phase = forestall.Provisioning }, "", "group failover"},
+		"standby runs again, but is not ready": {func(in *situation.Snapshot) {
+			in.Members[1].Phase, in.Members[1].Seen.ReadOnly = forestall.Provisioning, true
+		}, forestall.Restart, ""},
+		"standby runs again, but has failed": {func(in *situation.Snapshot) {
+			in.Members[1].Health, in.Members[1].Seen.ReadOnly = forestall.HealthFailed, true
+		}, forestall.Restart, ""},
 		"standby is not reporting":    {func(in *situation.Snapshot) { in.Members[1].Seen.At = fixture.Noon.Add(-time.Minute) }, "", "no recent report"},
 		"standby has exited too":      {func(in *situation.Snapshot) { in.Members[1].Seen.Running = "no" }, forestall.Restart, ""},
 		"no standby":                  {func(in *situation.Snapshot) { in.Members = in.Members[:1] }, forestall.Restart, ""},

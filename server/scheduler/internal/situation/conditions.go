@@ -203,14 +203,17 @@ func (k *Group) JustProvisioned(m *Member) bool {
 }
 
 // ErasedByRestart returns the standbys whose data a restart of the failed primary would
-// erase. A standby that is not reporting counts, because it may still be running.
+// erase. A standby that is not reporting counts, because it may still be running. One that responds but
+// cannot take over does not: the restart is compared with it, and gives way if it has more data.
 func (k *Group) ErasedByRestart() []*Member {
 	if !k.Can.Volatile {
 		return nil
 	}
 	var erased []*Member
 	for i := range k.In.Members {
-		if m := &k.In.Members[i]; m.Role == forestall.RoleStandby && !k.Exited(m) {
+		m := &k.In.Members[i]
+		compared := k.Running(m) && m.Seen.ReadOnly && !k.Condition(m).Silent && !slices.Contains(k.Standbys, m)
+		if m.Role == forestall.RoleStandby && !k.Exited(m) && !compared {
 			erased = append(erased, m)
 		}
 	}
