@@ -3,6 +3,9 @@ package mysql
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -17,6 +20,10 @@ func (s *server) testDisks() error {
 	pid, at := os.Getpid(), s.paths()
 	if p := s.running(); p != nil {
 		pid = p.PID
+		// The server keeps working with its open files, but could not start again.
+		if _, err := os.Stat(filepath.Join(at.Data, "mysql")); s.r.Usable && errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("%s: %w", at.Data, diskcheck.ErrDeleted)
+		}
 	}
 	return diskcheck.Write(pid, s.account, slices.Compact([]string{at.Data, filepath.Dir(at.Binlog), filepath.Dir(at.RelayLog)})...)
 }

@@ -100,9 +100,15 @@ func (c *Checker) record(err error) {
 	}
 }
 
+// ErrDeleted is the result of a test that finds the files of a running server missing.
+var ErrDeleted = errors.New("the server's files have been deleted")
+
 // FaultOf returns the fault that an error of Write shows. Other errors, such as a missing
 // permission, concern only the test.
 func FaultOf(err error) forestall.Fault {
+	if errors.Is(err, ErrDeleted) {
+		return forestall.FaultStorage
+	}
 	switch errno, _ := errors.AsType[syscall.Errno](err); errno {
 	case syscall.ENOSPC, syscall.EDQUOT:
 		return forestall.FaultNoSpace
