@@ -75,7 +75,7 @@ func (p Problem) Predicate() string {
 	case Unreachable:
 		return "is unreachable from other hosts"
 	case ReadOnly:
-		return "was started outside Forestall, and is read-only"
+		return "runs, but is read-only"
 	case Paused:
 		return "is paused" + note
 	case CannotWrite:

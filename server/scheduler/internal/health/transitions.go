@@ -40,8 +40,8 @@ func (p *assessment) failure() (t fsm.Transition) {
 	case p.exited():
 		t = p.to(fsm.TriggerFail, forestall.HealthFailed, "its agent reports that all its processes have exited%s", situation.Because(p.seen.Why))
 		t.Hard, t.Observers = true, []forestall.NodeID{p.Node}
-	case p.startedOutside():
-		t = p.to(fsm.TriggerFail, forestall.HealthFailed, "it was started outside Forestall and is read-only")
+	case p.runsReadOnly():
+		t = p.to(fsm.TriggerFail, forestall.HealthFailed, "it runs, but is read-only")
 		t.Hard, t.Observers = true, []forestall.NodeID{p.Node}
 	case p.Health != forestall.Healthy && p.failureConfirmed():
 		observers := append(slices.Compact(slices.Sorted(slices.Values(p.seen.FailingFrom))), p.seen.Confirmed...)
@@ -56,9 +56,9 @@ func (p *assessment) failure() (t fsm.Transition) {
 	return t
 }
 
-// startedOutside reports whether an idle writer runs read-only. The observation must be the settling time
+// runsReadOnly reports whether an idle writer runs read-only. The observation must be the settling time
 // newer than its last change, which excludes those from before a promotion.
-func (p *assessment) startedOutside() bool {
+func (p *assessment) runsReadOnly() bool {
 	return p.is().Process == facts.ReadOnly && p.Phase == forestall.Steady && p.Claim == "" &&
 		p.seen.At.Sub(situation.Later(p.PhaseSince, p.HealthSince)) >= p.settling()
 }

@@ -37,7 +37,7 @@ func (k *Group) Failure() string {
 	case k.StuckStarting(m):
 		return fmt.Sprintf("%s failed and does not accept writes after its restart%s", m.ID, Because(m.Seen.Why))
 	case k.Condition(m).Process == facts.ReadOnly:
-		return fmt.Sprintf("%s failed: it was started outside Forestall and is read-only", m.ID)
+		return fmt.Sprintf("%s failed: it runs, but is read-only", m.ID)
 	case k.Condition(m).Losing:
 		return fmt.Sprintf("%s %s", m.ID, m.Seen.Service.Describe())
 	case m.Seen != nil && len(m.Seen.FailingFrom) > 0:
