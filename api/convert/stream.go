@@ -81,7 +81,7 @@ func Observed(o forestall.Observed) *forestallpb.Observed {
 	return &forestallpb.Observed{
 		Resource: string(o.Resource), Running: o.Running, Pids: int32(o.PIDs), Address: o.Address, Epoch: o.Epoch,
 		Backup: BackupState(o.Backup), Checksums: checksumState(o.Checksums), Granted: standbyPositions(o.Granted), Progress: o.Progress, Fault: string(o.Fault), FaultWhy: o.FaultWhy,
-		Starting: o.Starting, NoGuests: o.NoGuests, LongFlush: o.LongFlush,
+		Starting: o.Starting, NoGuests: o.NoGuests, LongFlush: o.LongFlush, GrantsKnownFor: Duration(o.GrantsKnownFor),
 		Ready: o.Ready, ReadyWhy: o.ReadyWhy, Version: o.Version, Data: data(o.Data), Glass: glass(o.Glass), Config: ConfigState(o.Config), Commits: o.Commits, Cpu: o.CPU, Cpus: o.CPUs, Vm: vmInfo(o.VM), Paused: string(o.Paused), Unreplayed: o.Unreplayed, DataSize: o.DataSize, DataEmpty: o.DataEmpty, StartedFrom: o.StartedFrom, At: Time(o.At),
 	}
 }
@@ -92,7 +92,7 @@ func FromObserved(o *forestallpb.Observed) forestall.Observed {
 		Resource: forestall.ResourceID(o.GetResource()), Running: o.GetRunning(), PIDs: int(o.GetPids()), Address: o.GetAddress(),
 		Checksums: fromChecksumState(o.GetChecksums()),
 		Backup:    fromBackupState(o.GetBackup()), Granted: fromStandbyPositions(o.GetGranted()), Progress: o.GetProgress(), Fault: forestall.Fault(o.GetFault()), FaultWhy: o.GetFaultWhy(),
-		Starting: o.GetStarting(), NoGuests: o.GetNoGuests(), LongFlush: o.GetLongFlush(),
+		Starting: o.GetStarting(), NoGuests: o.GetNoGuests(), LongFlush: o.GetLongFlush(), GrantsKnownFor: FromDuration(o.GetGrantsKnownFor()),
 		Epoch: o.GetEpoch(), Ready: o.GetReady(), ReadyWhy: o.GetReadyWhy(), Version: o.GetVersion(), Data: fromData(o.GetData()), Glass: fromGlass(o.GetGlass()), Config: fromConfigState(o.GetConfig()), Commits: o.GetCommits(), CPU: o.GetCpu(), CPUs: o.GetCpus(), VM: fromVMInfo(o.GetVm()), Paused: forestall.PauseCause(o.GetPaused()), Unreplayed: o.GetUnreplayed(), DataSize: o.GetDataSize(), DataEmpty: o.GetDataEmpty(), StartedFrom: o.GetStartedFrom(), At: FromTime(o.GetAt()),
 	}
 }

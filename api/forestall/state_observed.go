@@ -52,6 +52,8 @@ type Observed struct {
 	// Granted has the Required and Primary positions that follow from the primary's last requests to
 	// this node for peer lease grants.
 	Granted StandbyPositions `json:"granted,omitzero"`
+	// GrantsKnownFor is how far back the agent knows of all those requests.
+	GrantsKnownFor Duration `json:"grants_known_for,omitempty"`
 	// DataSize is the number of bytes that a standby would copy from this primary. It is 0 if unknown.
 	DataSize int64 `json:"data_size,omitempty"`
 	// DataEmpty is true if the data directory of a process is known to be empty.

@@ -86,4 +86,7 @@ type SyncState struct {
 	Settled bool      `json:"settled,omitempty"`
 	Since   time.Time `json:"since,omitzero"`  // when Ordered was set
 	Index   uint64    `json:"index,omitempty"` // Raft index at which Ordered was set, or 0
+	// Recovered is the writer's position after its last start, until K members have it. Held is
+	// empty meanwhile, because that start made commits visible that no standby may have.
+	Recovered Position `json:"recovered,omitzero"`
 }

@@ -5614,6 +5614,7 @@ type SyncState struct {
 	Settled       bool                   `protobuf:"varint,4,opt,name=settled,proto3" json:"settled,omitempty"` // the writer is confirmed to use the ordered set
 	Since         *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=since,proto3" json:"since,omitempty"`
 	Index         uint64                 `protobuf:"varint,6,opt,name=index,proto3" json:"index,omitempty"`
+	Recovered     *Position              `protobuf:"bytes,7,opt,name=recovered,proto3" json:"recovered,omitempty"` // position of the restarted writer, which the ordered set has yet to reach
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5688,6 +5689,13 @@ func (x *SyncState) GetIndex() uint64 {
 		return x.Index
 	}
 	return 0
+}
+
+func (x *SyncState) GetRecovered() *Position {
+	if x != nil {
+		return x.Recovered
+	}
+	return nil
 }
 
 // ControlLoss is the most permissive on_control_loss policy that an epoch's writer may
@@ -7164,39 +7172,40 @@ func (x *Contribution) GetReason() string {
 }
 
 type Observed struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Resource      string                 `protobuf:"bytes,1,opt,name=resource,proto3" json:"resource,omitempty"`
-	Running       string                 `protobuf:"bytes,2,opt,name=running,proto3" json:"running,omitempty"`
-	Pids          int32                  `protobuf:"varint,3,opt,name=pids,proto3" json:"pids,omitempty"`
-	Address       string                 `protobuf:"bytes,4,opt,name=address,proto3" json:"address,omitempty"`
-	Epoch         uint64                 `protobuf:"varint,5,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	Ready         bool                   `protobuf:"varint,6,opt,name=ready,proto3" json:"ready,omitempty"`
-	ReadyWhy      string                 `protobuf:"bytes,7,opt,name=ready_why,json=readyWhy,proto3" json:"ready_why,omitempty"`
-	Version       string                 `protobuf:"bytes,8,opt,name=version,proto3" json:"version,omitempty"`
-	At            *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=at,proto3" json:"at,omitempty"`
-	Data          *DataState             `protobuf:"bytes,10,opt,name=data,proto3" json:"data,omitempty"`                                   // replication state, if the resource holds data
-	Glass         *BrokenGlass           `protobuf:"bytes,11,opt,name=glass,proto3" json:"glass,omitempty"`                                 // set after a break-glass promotion
-	Commits       bool                   `protobuf:"varint,12,opt,name=commits,proto3" json:"commits,omitempty"`                            // the agent committed a write during this status check
-	Cpu           float64                `protobuf:"fixed64,40,opt,name=cpu,proto3" json:"cpu,omitempty"`                                   // cores in use
-	Cpus          float64                `protobuf:"fixed64,41,opt,name=cpus,proto3" json:"cpus,omitempty"`                                 // cores available; 0 if unknown
-	Config        *ConfigState           `protobuf:"bytes,90,opt,name=config,proto3" json:"config,omitempty"`                               // How the running resource differs from its group spec.
-	Vm            *VMInfo                `protobuf:"bytes,180,opt,name=vm,proto3" json:"vm,omitempty"`                                      // set if it differs from that of the resource
-	Paused        string                 `protobuf:"bytes,181,opt,name=paused,proto3" json:"paused,omitempty"`                              // why a VM is paused: io-error or request; empty if it is not
-	Unreplayed    bool                   `protobuf:"varint,182,opt,name=unreplayed,proto3" json:"unreplayed,omitempty"`                     // a standby may have more log on disk than it reports
-	Granted       *StandbyPositions      `protobuf:"bytes,183,opt,name=granted,proto3" json:"granted,omitempty"`                            // from the primary's last requests to this node for peer lease grants
-	DataSize      int64                  `protobuf:"varint,250,opt,name=data_size,json=dataSize,proto3" json:"data_size,omitempty"`         // bytes that a standby would copy from this primary; 0 if unknown
-	DataEmpty     bool                   `protobuf:"varint,410,opt,name=data_empty,json=dataEmpty,proto3" json:"data_empty,omitempty"`      // the data directory of a process is known to be empty
-	StartedFrom   string                 `protobuf:"bytes,950,opt,name=started_from,json=startedFrom,proto3" json:"started_from,omitempty"` // the ${source} of a running process, or its own address if that was empty; empty if unknown
-	Progress      bool                   `protobuf:"varint,13,opt,name=progress,proto3" json:"progress,omitempty"`                          // the resource has completed work since the previous status check
-	Fault         string                 `protobuf:"bytes,14,opt,name=fault,proto3" json:"fault,omitempty"`                                 // why it rejects writes although it runs: no_space or storage
-	FaultWhy      string                 `protobuf:"bytes,15,opt,name=fault_why,json=faultWhy,proto3" json:"fault_why,omitempty"`
-	Starting      bool                   `protobuf:"varint,16,opt,name=starting,proto3" json:"starting,omitempty"`                    // a service that was restarted outside Forestall has not become ready yet
-	LongFlush     bool                   `protobuf:"varint,18,opt,name=long_flush,json=longFlush,proto3" json:"long_flush,omitempty"` // all commits wait for a large flush, which advances
-	NoGuests      bool                   `protobuf:"varint,17,opt,name=no_guests,json=noGuests,proto3" json:"no_guests,omitempty"`    // the state of a VM is unknown, but its host runs no QEMU process
-	Backup        *BackupState           `protobuf:"bytes,620,opt,name=backup,proto3" json:"backup,omitempty"`                        // set for a primary that archives its log
-	Checksums     *ChecksumState         `protobuf:"bytes,770,opt,name=checksums,proto3" json:"checksums,omitempty"`                  // absent if there is nothing to report, or the server did not respond
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Resource       string                 `protobuf:"bytes,1,opt,name=resource,proto3" json:"resource,omitempty"`
+	Running        string                 `protobuf:"bytes,2,opt,name=running,proto3" json:"running,omitempty"`
+	Pids           int32                  `protobuf:"varint,3,opt,name=pids,proto3" json:"pids,omitempty"`
+	Address        string                 `protobuf:"bytes,4,opt,name=address,proto3" json:"address,omitempty"`
+	Epoch          uint64                 `protobuf:"varint,5,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	Ready          bool                   `protobuf:"varint,6,opt,name=ready,proto3" json:"ready,omitempty"`
+	ReadyWhy       string                 `protobuf:"bytes,7,opt,name=ready_why,json=readyWhy,proto3" json:"ready_why,omitempty"`
+	Version        string                 `protobuf:"bytes,8,opt,name=version,proto3" json:"version,omitempty"`
+	At             *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=at,proto3" json:"at,omitempty"`
+	Data           *DataState             `protobuf:"bytes,10,opt,name=data,proto3" json:"data,omitempty"`                                              // replication state, if the resource holds data
+	Glass          *BrokenGlass           `protobuf:"bytes,11,opt,name=glass,proto3" json:"glass,omitempty"`                                            // set after a break-glass promotion
+	Commits        bool                   `protobuf:"varint,12,opt,name=commits,proto3" json:"commits,omitempty"`                                       // the agent committed a write during this status check
+	Cpu            float64                `protobuf:"fixed64,40,opt,name=cpu,proto3" json:"cpu,omitempty"`                                              // cores in use
+	Cpus           float64                `protobuf:"fixed64,41,opt,name=cpus,proto3" json:"cpus,omitempty"`                                            // cores available; 0 if unknown
+	Config         *ConfigState           `protobuf:"bytes,90,opt,name=config,proto3" json:"config,omitempty"`                                          // How the running resource differs from its group spec.
+	Vm             *VMInfo                `protobuf:"bytes,180,opt,name=vm,proto3" json:"vm,omitempty"`                                                 // set if it differs from that of the resource
+	Paused         string                 `protobuf:"bytes,181,opt,name=paused,proto3" json:"paused,omitempty"`                                         // why a VM is paused: io-error or request; empty if it is not
+	Unreplayed     bool                   `protobuf:"varint,182,opt,name=unreplayed,proto3" json:"unreplayed,omitempty"`                                // a standby may have more log on disk than it reports
+	Granted        *StandbyPositions      `protobuf:"bytes,183,opt,name=granted,proto3" json:"granted,omitempty"`                                       // from the primary's last requests to this node for peer lease grants
+	GrantsKnownFor *durationpb.Duration   `protobuf:"bytes,184,opt,name=grants_known_for,json=grantsKnownFor,proto3" json:"grants_known_for,omitempty"` // how far back the agent knows of all those requests
+	DataSize       int64                  `protobuf:"varint,250,opt,name=data_size,json=dataSize,proto3" json:"data_size,omitempty"`                    // bytes that a standby would copy from this primary; 0 if unknown
+	DataEmpty      bool                   `protobuf:"varint,410,opt,name=data_empty,json=dataEmpty,proto3" json:"data_empty,omitempty"`                 // the data directory of a process is known to be empty
+	StartedFrom    string                 `protobuf:"bytes,950,opt,name=started_from,json=startedFrom,proto3" json:"started_from,omitempty"`            // the ${source} of a running process, or its own address if that was empty; empty if unknown
+	Progress       bool                   `protobuf:"varint,13,opt,name=progress,proto3" json:"progress,omitempty"`                                     // the resource has completed work since the previous status check
+	Fault          string                 `protobuf:"bytes,14,opt,name=fault,proto3" json:"fault,omitempty"`                                            // why it rejects writes although it runs: no_space or storage
+	FaultWhy       string                 `protobuf:"bytes,15,opt,name=fault_why,json=faultWhy,proto3" json:"fault_why,omitempty"`
+	Starting       bool                   `protobuf:"varint,16,opt,name=starting,proto3" json:"starting,omitempty"`                    // a service that was restarted outside Forestall has not become ready yet
+	LongFlush      bool                   `protobuf:"varint,18,opt,name=long_flush,json=longFlush,proto3" json:"long_flush,omitempty"` // all commits wait for a large flush, which advances
+	NoGuests       bool                   `protobuf:"varint,17,opt,name=no_guests,json=noGuests,proto3" json:"no_guests,omitempty"`    // the state of a VM is unknown, but its host runs no QEMU process
+	Backup         *BackupState           `protobuf:"bytes,620,opt,name=backup,proto3" json:"backup,omitempty"`                        // set for a primary that archives its log
+	Checksums      *ChecksumState         `protobuf:"bytes,770,opt,name=checksums,proto3" json:"checksums,omitempty"`                  // absent if there is nothing to report, or the server did not respond
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Observed) Reset() {
@@ -7358,6 +7367,13 @@ func (x *Observed) GetUnreplayed() bool {
 func (x *Observed) GetGranted() *StandbyPositions {
 	if x != nil {
 		return x.Granted
+	}
+	return nil
+}
+
+func (x *Observed) GetGrantsKnownFor() *durationpb.Duration {
+	if x != nil {
+		return x.GrantsKnownFor
 	}
 	return nil
 }
@@ -14161,14 +14177,15 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x05Found\x122\n" +
 	"\bresource\x18\x01 \x01(\v2\x16.forestall.v1.ResourceR\bresource\x12\x16\n" +
 	"\x06writes\x18\x02 \x01(\x04R\x06writes\x12&\n" +
-	"\x0fon_control_loss\x18\x03 \x01(\tR\ronControlLoss\"\xe5\x01\n" +
+	"\x0fon_control_loss\x18\x03 \x01(\tR\ronControlLoss\"\x9b\x02\n" +
 	"\tSyncState\x12\x16\n" +
 	"\x06writer\x18\x01 \x01(\tR\x06writer\x12+\n" +
 	"\x04held\x18\x02 \x01(\v2\x17.forestall.v1.SynchronyR\x04held\x121\n" +
 	"\aordered\x18\x03 \x01(\v2\x17.forestall.v1.SynchronyR\aordered\x12\x18\n" +
 	"\asettled\x18\x04 \x01(\bR\asettled\x120\n" +
 	"\x05since\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x14\n" +
-	"\x05index\x18\x06 \x01(\x04R\x05index\"\x99\x01\n" +
+	"\x05index\x18\x06 \x01(\x04R\x05index\x124\n" +
+	"\trecovered\x18\a \x01(\v2\x16.forestall.v1.PositionR\trecovered\"\x99\x01\n" +
 	"\vControlLoss\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x16\n" +
 	"\x06policy\x18\x02 \x01(\tR\x06policy\x12\x1c\n" +
@@ -14313,7 +14330,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x06signal\x18\x01 \x01(\tR\x06signal\x12\x18\n" +
 	"\apercent\x18\x02 \x01(\x01R\apercent\x12\x14\n" +
 	"\x05cause\x18\x03 \x01(\tR\x05cause\x12\x16\n" +
-	"\x06reason\x18\x04 \x01(\tR\x06reason\"\xe3\a\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\"\xa9\b\n" +
 	"\bObserved\x12\x1a\n" +
 	"\bresource\x18\x01 \x01(\tR\bresource\x12\x18\n" +
 	"\arunning\x18\x02 \x01(\tR\arunning\x12\x12\n" +
@@ -14336,7 +14353,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\n" +
 	"unreplayed\x18\xb6\x01 \x01(\bR\n" +
 	"unreplayed\x129\n" +
-	"\agranted\x18\xb7\x01 \x01(\v2\x1e.forestall.v1.StandbyPositionsR\agranted\x12\x1c\n" +
+	"\agranted\x18\xb7\x01 \x01(\v2\x1e.forestall.v1.StandbyPositionsR\agranted\x12D\n" +
+	"\x10grants_known_for\x18\xb8\x01 \x01(\v2\x19.google.protobuf.DurationR\x0egrantsKnownFor\x12\x1c\n" +
 	"\tdata_size\x18\xfa\x01 \x01(\x03R\bdataSize\x12\x1e\n" +
 	"\n" +
 	"data_empty\x18\x9a\x03 \x01(\bR\tdataEmpty\x12\"\n" +
@@ -15266,151 +15284,153 @@ var file_forestall_v1_types_proto_depIdxs = []int32{
 	72,  // 136: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
 	72,  // 137: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
 	148, // 138: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
-	148, // 139: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
-	148, // 140: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
-	148, // 141: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
-	148, // 142: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
-	148, // 143: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
-	110, // 144: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
-	111, // 145: forestall.v1.Resource.backup:type_name -> forestall.v1.BackupState
-	112, // 146: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
-	121, // 147: forestall.v1.Resource.vm:type_name -> forestall.v1.VMInfo
-	36,  // 148: forestall.v1.Resource.standby:type_name -> forestall.v1.StandbyOptions
-	128, // 149: forestall.v1.Resource.positions:type_name -> forestall.v1.StandbyPositions
-	56,  // 150: forestall.v1.Resource.repair:type_name -> forestall.v1.RepairFailure
-	148, // 151: forestall.v1.RepairFailure.at:type_name -> google.protobuf.Timestamp
-	58,  // 152: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
-	148, // 153: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
-	147, // 154: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
-	147, // 155: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
-	147, // 156: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
-	147, // 157: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
-	147, // 158: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
-	147, // 159: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
-	148, // 160: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
-	67,  // 161: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
-	58,  // 162: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
-	147, // 163: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
-	66,  // 164: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
-	67,  // 165: forestall.v1.NodeRisk.why:type_name -> forestall.v1.Contribution
-	60,  // 166: forestall.v1.HostReport.risk:type_name -> forestall.v1.NodeRisk
-	61,  // 167: forestall.v1.HostReport.watched:type_name -> forestall.v1.WatchedSeries
-	65,  // 168: forestall.v1.HostReport.watchdog:type_name -> forestall.v1.WatchdogCheck
-	148, // 169: forestall.v1.KeptFiles.since:type_name -> google.protobuf.Timestamp
-	63,  // 170: forestall.v1.KeptReport.files:type_name -> forestall.v1.KeptFiles
-	148, // 171: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
-	71,  // 172: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
-	70,  // 173: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
-	112, // 174: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
-	121, // 175: forestall.v1.Observed.vm:type_name -> forestall.v1.VMInfo
-	128, // 176: forestall.v1.Observed.granted:type_name -> forestall.v1.StandbyPositions
-	111, // 177: forestall.v1.Observed.backup:type_name -> forestall.v1.BackupState
-	69,  // 178: forestall.v1.Observed.checksums:type_name -> forestall.v1.ChecksumState
-	148, // 179: forestall.v1.ChecksumState.reset_at:type_name -> google.protobuf.Timestamp
-	148, // 180: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
-	73,  // 181: forestall.v1.DataState.received:type_name -> forestall.v1.Position
-	73,  // 182: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
-	147, // 183: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
-	72,  // 184: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
-	143, // 185: forestall.v1.DataState.flushed:type_name -> forestall.v1.DataState.FlushedEntry
-	148, // 186: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
-	82,  // 187: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
-	93,  // 188: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
-	148, // 189: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
-	148, // 190: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
-	83,  // 191: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
-	144, // 192: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
-	73,  // 193: forestall.v1.Operation.final:type_name -> forestall.v1.Position
-	80,  // 194: forestall.v1.Operation.manual:type_name -> forestall.v1.ManualFailover
-	81,  // 195: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
-	147, // 196: forestall.v1.Operation.horizon:type_name -> google.protobuf.Duration
-	127, // 197: forestall.v1.Operation.target:type_name -> forestall.v1.RestoreTarget
-	76,  // 198: forestall.v1.Operation.progress:type_name -> forestall.v1.RolloutProgress
-	75,  // 199: forestall.v1.Operation.checks:type_name -> forestall.v1.CanaryCheck
-	77,  // 200: forestall.v1.RolloutProgress.from:type_name -> forestall.v1.Version
-	77,  // 201: forestall.v1.RolloutProgress.to:type_name -> forestall.v1.Version
-	79,  // 202: forestall.v1.Revisions.earlier:type_name -> forestall.v1.Revision
-	7,   // 203: forestall.v1.Revision.spec:type_name -> forestall.v1.GroupSpec
-	147, // 204: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
-	147, // 205: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
-	46,  // 206: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
-	148, // 207: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
-	148, // 208: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
-	147, // 209: forestall.v1.StepRecord.paused:type_name -> google.protobuf.Duration
-	147, // 210: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
-	148, // 211: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
-	148, // 212: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
-	85,  // 213: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
-	149, // 214: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
-	83,  // 215: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
-	147, // 216: forestall.v1.Decision.horizon:type_name -> google.protobuf.Duration
-	148, // 217: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
-	148, // 218: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
-	148, // 219: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
-	148, // 220: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
-	148, // 221: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
-	89,  // 222: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
-	90,  // 223: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
-	90,  // 224: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
-	148, // 225: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
-	83,  // 226: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
-	147, // 227: forestall.v1.Alarm.horizon:type_name -> google.protobuf.Duration
-	148, // 228: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
-	148, // 229: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
-	31,  // 230: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
-	94,  // 231: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
-	148, // 232: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
-	98,  // 233: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
-	96,  // 234: forestall.v1.RouterStatus.reads:type_name -> forestall.v1.ReadStatus
-	99,  // 235: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
-	147, // 236: forestall.v1.EndpointStatus.longest_wait:type_name -> google.protobuf.Duration
-	147, // 237: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
-	101, // 238: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
-	148, // 239: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
-	149, // 240: forestall.v1.Event.object:type_name -> google.protobuf.Struct
-	147, // 241: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
-	148, // 242: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	148, // 243: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	107, // 244: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
-	115, // 245: forestall.v1.JoinToken.scope:type_name -> forestall.v1.AccessScope
-	148, // 246: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
-	148, // 247: forestall.v1.Protection.checked_at:type_name -> google.protobuf.Timestamp
-	109, // 248: forestall.v1.Protection.environment:type_name -> forestall.v1.ProtectionLevel
-	148, // 249: forestall.v1.ProtectionLevel.checked_at:type_name -> google.protobuf.Timestamp
-	147, // 250: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
-	148, // 251: forestall.v1.BackupState.last_backup:type_name -> google.protobuf.Timestamp
-	148, // 252: forestall.v1.BackupState.due:type_name -> google.protobuf.Timestamp
-	148, // 253: forestall.v1.BackupState.last_archived:type_name -> google.protobuf.Timestamp
-	148, // 254: forestall.v1.BackupState.failing_since:type_name -> google.protobuf.Timestamp
-	113, // 255: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
-	116, // 256: forestall.v1.AccessScope.roles:type_name -> forestall.v1.RoleBinding
-	118, // 257: forestall.v1.LibvirtSpec.adopt:type_name -> forestall.v1.LibvirtAdopt
-	145, // 258: forestall.v1.LibvirtSpec.sizes:type_name -> forestall.v1.LibvirtSpec.SizesEntry
-	147, // 259: forestall.v1.LibvirtSpec.stop_grace:type_name -> google.protobuf.Duration
-	120, // 260: forestall.v1.LibvirtSpec.migration:type_name -> forestall.v1.MigrationSpec
-	147, // 261: forestall.v1.LibvirtSpec.reset_after:type_name -> google.protobuf.Duration
-	147, // 262: forestall.v1.MigrationSpec.timeout:type_name -> google.protobuf.Duration
-	147, // 263: forestall.v1.MigrationSpec.max_downtime:type_name -> google.protobuf.Duration
-	147, // 264: forestall.v1.RemedySpec.timeout:type_name -> google.protobuf.Duration
-	148, // 265: forestall.v1.RemedyAttempt.at:type_name -> google.protobuf.Timestamp
-	125, // 266: forestall.v1.RestoreSpec.from:type_name -> forestall.v1.PgBackRestSpec
-	127, // 267: forestall.v1.RestoreSpec.target:type_name -> forestall.v1.RestoreTarget
-	73,  // 268: forestall.v1.StandbyPositions.required:type_name -> forestall.v1.Position
-	73,  // 269: forestall.v1.StandbyPositions.replayed:type_name -> forestall.v1.Position
-	73,  // 270: forestall.v1.StandbyPositions.primary:type_name -> forestall.v1.Position
-	130, // 271: forestall.v1.Diagnosis.problems:type_name -> forestall.v1.Problem
-	131, // 272: forestall.v1.Diagnosis.next_steps:type_name -> forestall.v1.NextStep
-	132, // 273: forestall.v1.Diagnosis.traffic:type_name -> forestall.v1.ClientTraffic
-	148, // 274: forestall.v1.Problem.since:type_name -> google.protobuf.Timestamp
-	146, // 275: forestall.v1.Problem.values:type_name -> forestall.v1.Problem.ValuesEntry
-	147, // 276: forestall.v1.ClientTraffic.latency:type_name -> google.protobuf.Duration
-	73,  // 277: forestall.v1.DataState.FlushedEntry.value:type_name -> forestall.v1.Position
-	119, // 278: forestall.v1.LibvirtSpec.SizesEntry.value:type_name -> forestall.v1.VMSize
-	279, // [279:279] is the sub-list for method output_type
-	279, // [279:279] is the sub-list for method input_type
-	279, // [279:279] is the sub-list for extension type_name
-	279, // [279:279] is the sub-list for extension extendee
-	0,   // [0:279] is the sub-list for field type_name
+	73,  // 139: forestall.v1.SyncState.recovered:type_name -> forestall.v1.Position
+	148, // 140: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
+	148, // 141: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
+	148, // 142: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
+	148, // 143: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
+	148, // 144: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
+	110, // 145: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
+	111, // 146: forestall.v1.Resource.backup:type_name -> forestall.v1.BackupState
+	112, // 147: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
+	121, // 148: forestall.v1.Resource.vm:type_name -> forestall.v1.VMInfo
+	36,  // 149: forestall.v1.Resource.standby:type_name -> forestall.v1.StandbyOptions
+	128, // 150: forestall.v1.Resource.positions:type_name -> forestall.v1.StandbyPositions
+	56,  // 151: forestall.v1.Resource.repair:type_name -> forestall.v1.RepairFailure
+	148, // 152: forestall.v1.RepairFailure.at:type_name -> google.protobuf.Timestamp
+	58,  // 153: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
+	148, // 154: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
+	147, // 155: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
+	147, // 156: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
+	147, // 157: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
+	147, // 158: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
+	147, // 159: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
+	147, // 160: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
+	148, // 161: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
+	67,  // 162: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
+	58,  // 163: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
+	147, // 164: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
+	66,  // 165: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
+	67,  // 166: forestall.v1.NodeRisk.why:type_name -> forestall.v1.Contribution
+	60,  // 167: forestall.v1.HostReport.risk:type_name -> forestall.v1.NodeRisk
+	61,  // 168: forestall.v1.HostReport.watched:type_name -> forestall.v1.WatchedSeries
+	65,  // 169: forestall.v1.HostReport.watchdog:type_name -> forestall.v1.WatchdogCheck
+	148, // 170: forestall.v1.KeptFiles.since:type_name -> google.protobuf.Timestamp
+	63,  // 171: forestall.v1.KeptReport.files:type_name -> forestall.v1.KeptFiles
+	148, // 172: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
+	71,  // 173: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
+	70,  // 174: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
+	112, // 175: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
+	121, // 176: forestall.v1.Observed.vm:type_name -> forestall.v1.VMInfo
+	128, // 177: forestall.v1.Observed.granted:type_name -> forestall.v1.StandbyPositions
+	147, // 178: forestall.v1.Observed.grants_known_for:type_name -> google.protobuf.Duration
+	111, // 179: forestall.v1.Observed.backup:type_name -> forestall.v1.BackupState
+	69,  // 180: forestall.v1.Observed.checksums:type_name -> forestall.v1.ChecksumState
+	148, // 181: forestall.v1.ChecksumState.reset_at:type_name -> google.protobuf.Timestamp
+	148, // 182: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
+	73,  // 183: forestall.v1.DataState.received:type_name -> forestall.v1.Position
+	73,  // 184: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
+	147, // 185: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
+	72,  // 186: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
+	143, // 187: forestall.v1.DataState.flushed:type_name -> forestall.v1.DataState.FlushedEntry
+	148, // 188: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
+	82,  // 189: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
+	93,  // 190: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
+	148, // 191: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
+	148, // 192: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
+	83,  // 193: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
+	144, // 194: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
+	73,  // 195: forestall.v1.Operation.final:type_name -> forestall.v1.Position
+	80,  // 196: forestall.v1.Operation.manual:type_name -> forestall.v1.ManualFailover
+	81,  // 197: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
+	147, // 198: forestall.v1.Operation.horizon:type_name -> google.protobuf.Duration
+	127, // 199: forestall.v1.Operation.target:type_name -> forestall.v1.RestoreTarget
+	76,  // 200: forestall.v1.Operation.progress:type_name -> forestall.v1.RolloutProgress
+	75,  // 201: forestall.v1.Operation.checks:type_name -> forestall.v1.CanaryCheck
+	77,  // 202: forestall.v1.RolloutProgress.from:type_name -> forestall.v1.Version
+	77,  // 203: forestall.v1.RolloutProgress.to:type_name -> forestall.v1.Version
+	79,  // 204: forestall.v1.Revisions.earlier:type_name -> forestall.v1.Revision
+	7,   // 205: forestall.v1.Revision.spec:type_name -> forestall.v1.GroupSpec
+	147, // 206: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
+	147, // 207: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
+	46,  // 208: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
+	148, // 209: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
+	148, // 210: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
+	147, // 211: forestall.v1.StepRecord.paused:type_name -> google.protobuf.Duration
+	147, // 212: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
+	148, // 213: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
+	148, // 214: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
+	85,  // 215: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
+	149, // 216: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
+	83,  // 217: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
+	147, // 218: forestall.v1.Decision.horizon:type_name -> google.protobuf.Duration
+	148, // 219: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
+	148, // 220: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
+	148, // 221: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
+	148, // 222: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
+	148, // 223: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
+	89,  // 224: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
+	90,  // 225: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
+	90,  // 226: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
+	148, // 227: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
+	83,  // 228: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
+	147, // 229: forestall.v1.Alarm.horizon:type_name -> google.protobuf.Duration
+	148, // 230: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
+	148, // 231: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
+	31,  // 232: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
+	94,  // 233: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
+	148, // 234: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
+	98,  // 235: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
+	96,  // 236: forestall.v1.RouterStatus.reads:type_name -> forestall.v1.ReadStatus
+	99,  // 237: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
+	147, // 238: forestall.v1.EndpointStatus.longest_wait:type_name -> google.protobuf.Duration
+	147, // 239: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
+	101, // 240: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
+	148, // 241: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
+	149, // 242: forestall.v1.Event.object:type_name -> google.protobuf.Struct
+	147, // 243: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
+	148, // 244: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	148, // 245: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	107, // 246: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
+	115, // 247: forestall.v1.JoinToken.scope:type_name -> forestall.v1.AccessScope
+	148, // 248: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
+	148, // 249: forestall.v1.Protection.checked_at:type_name -> google.protobuf.Timestamp
+	109, // 250: forestall.v1.Protection.environment:type_name -> forestall.v1.ProtectionLevel
+	148, // 251: forestall.v1.ProtectionLevel.checked_at:type_name -> google.protobuf.Timestamp
+	147, // 252: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
+	148, // 253: forestall.v1.BackupState.last_backup:type_name -> google.protobuf.Timestamp
+	148, // 254: forestall.v1.BackupState.due:type_name -> google.protobuf.Timestamp
+	148, // 255: forestall.v1.BackupState.last_archived:type_name -> google.protobuf.Timestamp
+	148, // 256: forestall.v1.BackupState.failing_since:type_name -> google.protobuf.Timestamp
+	113, // 257: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
+	116, // 258: forestall.v1.AccessScope.roles:type_name -> forestall.v1.RoleBinding
+	118, // 259: forestall.v1.LibvirtSpec.adopt:type_name -> forestall.v1.LibvirtAdopt
+	145, // 260: forestall.v1.LibvirtSpec.sizes:type_name -> forestall.v1.LibvirtSpec.SizesEntry
+	147, // 261: forestall.v1.LibvirtSpec.stop_grace:type_name -> google.protobuf.Duration
+	120, // 262: forestall.v1.LibvirtSpec.migration:type_name -> forestall.v1.MigrationSpec
+	147, // 263: forestall.v1.LibvirtSpec.reset_after:type_name -> google.protobuf.Duration
+	147, // 264: forestall.v1.MigrationSpec.timeout:type_name -> google.protobuf.Duration
+	147, // 265: forestall.v1.MigrationSpec.max_downtime:type_name -> google.protobuf.Duration
+	147, // 266: forestall.v1.RemedySpec.timeout:type_name -> google.protobuf.Duration
+	148, // 267: forestall.v1.RemedyAttempt.at:type_name -> google.protobuf.Timestamp
+	125, // 268: forestall.v1.RestoreSpec.from:type_name -> forestall.v1.PgBackRestSpec
+	127, // 269: forestall.v1.RestoreSpec.target:type_name -> forestall.v1.RestoreTarget
+	73,  // 270: forestall.v1.StandbyPositions.required:type_name -> forestall.v1.Position
+	73,  // 271: forestall.v1.StandbyPositions.replayed:type_name -> forestall.v1.Position
+	73,  // 272: forestall.v1.StandbyPositions.primary:type_name -> forestall.v1.Position
+	130, // 273: forestall.v1.Diagnosis.problems:type_name -> forestall.v1.Problem
+	131, // 274: forestall.v1.Diagnosis.next_steps:type_name -> forestall.v1.NextStep
+	132, // 275: forestall.v1.Diagnosis.traffic:type_name -> forestall.v1.ClientTraffic
+	148, // 276: forestall.v1.Problem.since:type_name -> google.protobuf.Timestamp
+	146, // 277: forestall.v1.Problem.values:type_name -> forestall.v1.Problem.ValuesEntry
+	147, // 278: forestall.v1.ClientTraffic.latency:type_name -> google.protobuf.Duration
+	73,  // 279: forestall.v1.DataState.FlushedEntry.value:type_name -> forestall.v1.Position
+	119, // 280: forestall.v1.LibvirtSpec.SizesEntry.value:type_name -> forestall.v1.VMSize
+	281, // [281:281] is the sub-list for method output_type
+	281, // [281:281] is the sub-list for method input_type
+	281, // [281:281] is the sub-list for extension type_name
+	281, // [281:281] is the sub-list for extension extendee
+	0,   // [0:281] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_types_proto_init() }

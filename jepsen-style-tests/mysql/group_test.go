@@ -239,6 +239,17 @@ func (g *group) powerOn(n node) {
 	check(g.t, n.agent.Start())
 }
 
+// killServer sends SIGKILL to the database server of a node.
+func (g *group) killServer(n node) {
+	all, err := n.Processes()
+	check(g.t, err)
+	for _, p := range all {
+		if name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", p.Pid)); strings.TrimSpace(string(name)) == filepath.Base(*server) {
+			check(g.t, p.Kill())
+		}
+	}
+}
+
 func (g *group) socket(n node) string {
 	return n.Path("resources", g.copyOn(n).GetId(), "run/mysqld.sock")
 }

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -68,6 +69,8 @@ func TestHostFaults(t *testing.T) {
 		{"relay-log", 2, blockedApplierAndRestart},
 		{"unflushed", 2, unflushedRelayLog},
 		{"diverged", 2, unacknowledgedTransaction},
+		{"recovered", 2, transactionVisibleAfterCrash},
+		{"deleted", 2, deletedDataFiles},
 		{"shutdown", 2, shutdownWithoutStandby},
 		{"partition", 3, partitionedPrimary},
 		{"backup", 3, failoverDuringBackup},
@@ -190,6 +193,51 @@ func unacknowledgedTransaction(t *testing.T, g *group) {
 	if err := primary.saved("unacknowledged"); err != nil {
 		t.Error(err)
 	}
+}
+
+// transactionVisibleAfterCrash loses a restarted primary after a client has read a row that no standby has.
+func transactionVisibleAfterCrash(t *testing.T, g *group) {
+	g.oneMember = true
+	g.create("")
+	primary, standby := g.nodes[0], g.nodes[1]
+	heal := g.cut(primary, standby.Port)
+	ctx, cancel := context.WithTimeout(t.Context(), 1500*time.Millisecond)
+	defer cancel()
+	if err := g.root(primary).Exec(ctx, "INSERT INTO history.writes VALUES ('recovered', 0, 0, 0)"); !errors.Is(err, context.DeadlineExceeded) {
+		t.Fatalf("the commit did not wait for the standby: %v", err)
+	}
+	epoch := g.state().GetEpoch()
+	g.killServer(primary)
+	g.until(failoverTime, "the primary has restarted", func(context.Context) error {
+		if state := g.state(); state.GetEpoch() == epoch || state.GetOperation() != "" {
+			return errors.New("not yet")
+		}
+		return nil
+	})
+	const count = "SELECT COUNT(*) AS n FROM history.writes WHERE run = 'recovered'"
+	if g.sql(primary, count).Int("n") != 1 {
+		t.Fatal("the crash recovery did not commit the row")
+	}
+	check(t, primary.LosePower())
+	heal()
+	epoch = g.state().GetEpoch()
+	if time.Sleep(30 * time.Second); g.state().GetEpoch() != epoch {
+		t.Fatal("the standby was promoted without the row")
+	}
+	g.powerOn(primary)
+	g.awaitProtected()
+	g.writeAs(history.Role)
+	g.awaitWrites(primary)
+}
+
+// deletedDataFiles empties the data directory of the running primary.
+func deletedDataFiles(t *testing.T, g *group) {
+	g.start(degrade)
+	files, _ := filepath.Glob(g.nodes[0].Path("resources", g.copyOn(g.nodes[0]).GetId(), "data/*"))
+	for _, file := range files {
+		check(t, os.RemoveAll(file))
+	}
+	g.awaitWrites(g.nodes[1])
 }
 
 // shutdownWithoutStandby shuts a strict primary's host down while commits wait for the standby.

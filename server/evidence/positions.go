@@ -29,6 +29,7 @@ type positions struct {
 	countedAt time.Time          // the last report with a position that counted
 	granted   forestall.Position // the highest one from peer grants that has been considered
 	grantedAt time.Time          // when that was last news
+	witnessed bool               // an agent knows of all peer grants since before the election
 	renewedAt time.Time          // its last lease renewal
 	lease     time.Duration
 	window    []primaryReport // of the last recentWrites in which it could have clients, oldest first
@@ -71,7 +72,7 @@ func (s *Store) notePositions(g *group, o forestall.Observed) {
 		if d != nil && (own.Replayed.Less(d.Replayed) || g.streams(d) && o.Ready && d.Received.Contains(own.Primary)) {
 			own.Replayed = d.Replayed
 		}
-		if o.Granted.Primary.Known() && g.primarySilent(o.At) {
+		if s.noteWitness(p, o); o.Granted.Primary.Known() && g.primarySilent(o.At) {
 			g.noteGrants(s.resources[p.primary], own, o.Granted, o.At)
 		}
 	case o.Resource != g.primary:
@@ -179,11 +180,7 @@ func (s *Store) comparePositions(g *group, id forestall.ResourceID, r *resource,
 	if own == nil {
 		return
 	}
-	g.raiseRequired(now)
-	switch unknown := own.Required == forestall.UnreportedPosition; {
-	case unknown && s.hasAllPositions(g):
-		own.Required = own.Primary
-	case r.policy.MaxLag > 0 && s.wroteUnreported(g, r) && !s.hasAllPositions(g):
+	if g.raiseRequired(now); r.policy.MaxLag > 0 && s.wroteUnreported(g) {
 		own.Required = forestall.UnreportedPosition // the primary's next report lowers it
 	}
 	seen.Flapping = g.progress[id].flaps(now)
@@ -194,7 +191,7 @@ func (s *Store) comparePositions(g *group, id forestall.ResourceID, r *resource,
 	// Without a stored position, an earlier leader may have known a reason not to fail over.
 	unproven := r.holdsData && !own.Primary.Known() && p.blocked && p.failedAt.Before(s.since)
 	lags := r.policy.MaxLag > 0 && g.primarySilent(now) && own.Lag(has) > r.policy.MaxLag
-	seen.Behind, seen.RolledBack = unproven || lags || has.Less(own.Required), has.Less(own.Replayed)
+	seen.Behind, seen.RolledBack = unproven || lags || has.Less(s.positionsOf(g, own, r).Required), has.Less(own.Replayed)
 }
 
 // Latest returns the latest report about a resource, and updates the comparison of its position in seen,
@@ -236,20 +233,21 @@ func (s *Store) PositionsToStore(m forestall.Resource, synchronous bool, now tim
 	if now = s.present(now); d != nil && now.Sub(r.observed.At) <= reportTimeout {
 		has = d.Received
 	}
-	if own.StandbyPositions == stored || now.Sub(s.since) < reportTimeout { // a new leader lacks most reports
+	current := s.positionsOf(g, own, r)
+	if current == stored || now.Sub(s.since) < reportTimeout { // a new leader lacks most reports
 		return stored, false
 	}
-	behind, primaryLost := has.Less(own.Required), g.positions.stopped || g.primarySilent(now)
+	behind, primaryLost := has.Less(current.Required), g.positions.stopped || g.primarySilent(now)
 	every := storeEvery
 	switch {
 	case behind && !has.Less(stored.Required), own.Primary != stored.Primary && (primaryLost || !stored.Primary.Known()):
 		every = 0
 	case primaryLost, behind && !synchronous && m.Tier == forestall.Hot && !m.Standby.NoPromotion,
-		has.Less(own.Replayed) && own.Replayed != stored.Replayed, own.Replayed.Less(stored.Replayed), own.Required.Less(stored.Required):
+		has.Less(own.Replayed) && own.Replayed != stored.Replayed, own.Replayed.Less(stored.Replayed), current.Required.Less(stored.Required):
 		every = storeInDoubtEvery
 	}
 	if due = now.Sub(latest(own.storedAt, s.since)) >= every; due {
 		own.storedAt = now
 	}
-	return own.StandbyPositions, due
+	return current, due
 }

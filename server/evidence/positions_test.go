@@ -21,6 +21,7 @@ type asyncPair struct {
 	second, writes int
 	written, has   uint64
 	granted        forestall.StandbyPositions
+	agentStarted   int  // the second since which the standby's agent knows of all grants
 	legacy         bool // the feature version stores no positions
 }
 
@@ -53,6 +54,10 @@ func (p *asyncPair) Groups() iter.Seq[forestall.Group] {
 	return slices.Values([]forestall.Group{{Spec: spec}})
 }
 
+func (p *asyncPair) knownSince(second int) forestall.Duration {
+	return forestall.Duration(time.Duration(max(p.second-second, 0)) * time.Second)
+}
+
 func (p *asyncPair) elect() *asyncPair {
 	var err error
 	if p.leader, err = NewStore(prometheus.NewRegistry()); err != nil {
@@ -68,7 +73,7 @@ func (p *asyncPair) run(seconds int, faults pairFault) *asyncPair {
 		report := func(r forestall.Resource, offset uint64) {
 			position := forestall.Position{Timeline: 1, Offset: offset}
 			d := &forestall.DataState{Role: r.Role, Source: "10.0.0.1:5432", Received: position, Replayed: position}
-			p.leader.Report(r.Node, now, nil, []forestall.Observed{{Resource: r.ID, At: now, Running: "yes", Ready: true, Data: d, Granted: p.granted}}, nil)
+			p.leader.Report(r.Node, now, nil, []forestall.Observed{{Resource: r.ID, At: now, Running: "yes", Ready: true, Data: d, Granted: p.granted, GrantsKnownFor: p.knownSince(p.agentStarted)}}, nil)
 		}
 		if p.leader.Tick(p, now); faults&primaryLost == 0 {
 			p.written += 100
@@ -152,7 +157,6 @@ func TestComparisonOfPositionsSurvivesLeaderChangeAndFencing(t *testing.T) {
 func TestUnknownLagExceedsLimit(t *testing.T) {
 	const agentStopped = primarySilent | leaseRenewed | standbyStalled
 	afterOutage := func(p *asyncPair) *asyncPair { p.elect().leader.SetLeaderless(time.Minute, false); return p }
-	restarted := forestall.StandbyPositions{Required: forestall.UnreportedPosition}
 	for name, c := range map[string]struct {
 		play    func(*asyncPair)
 		unknown bool
@@ -166,11 +170,11 @@ func TestUnknownLagExceedsLimit(t *testing.T) {
 		"long lost":                      {func(p *asyncPair) { p.run(60, primaryLost) }, false},
 		"lost with the leader":           {func(p *asyncPair) { p.elect() }, false},
 		"lost without servers":           {func(p *asyncPair) { afterOutage(p) }, false},
-		"lost with all agents":           {func(p *asyncPair) { afterOutage(p).granted = restarted }, true},
+		"lost with all agents":           {func(p *asyncPair) { afterOutage(p).agentStarted = p.second }, true},
 		"lost in another site":           {func(p *asyncPair) { p.elect().leader.SetLeaderless(time.Minute, true) }, true},
 		"lost under keep_writing":        {func(p *asyncPair) { afterOutage(p).onControlLoss = forestall.KeepWriting }, true},
 		"lost without servers, on grant": {func(p *asyncPair) { afterOutage(p.runOnGrants(40, standbySilent)); p.has = p.written }, false},
-		"back after an outage":           {func(p *asyncPair) { afterOutage(p).granted = restarted; p.run(5, primarySilent).run(4, 0) }, false},
+		"back after an outage":           {func(p *asyncPair) { afterOutage(p).agentStarted = p.second; p.run(5, primarySilent).run(4, 0) }, false},
 	} {
 		p := newAsyncPair(t)
 		p.maxLag = 1 << 20
@@ -202,34 +206,32 @@ func TestNewLeaderWithoutStoredPositionsKeepsFailoverBlocked(t *testing.T) {
 
 // Without servers, a primary needs the grants of all members, so one agent that was running has all of its positions.
 func TestAnotherAgentVouchesForRestartedOne(t *testing.T) {
-	gap := forestall.StandbyPositions{Required: forestall.UnreportedPosition}
 	for name, c := range map[string]struct {
-		after   int
-		other   forestall.StandbyPositions
-		unknown bool
+		node           forestall.NodeID
+		after, started int
+		unknown        bool
 	}{
-		"it reports first":     {},
-		"it reports later":     {after: 3},
-		"it has restarted too": {other: gap, unknown: true},
+		"it reports first":              {node: "west-2"},
+		"it reports later":              {node: "west-2", after: 6},
+		"it has restarted too":          {node: "west-2", started: 58, unknown: true},
+		"it makes no statement":         {node: "west-2", started: 1000, unknown: true},
+		"it runs on the primary's host": {node: "east-1", unknown: true},
 	} {
 		p := newAsyncPair(t)
-		p.maxLag = 1 << 20
-		other := forestall.Resource{ID: "shop-3", Group: "shop", Node: "west-2", Role: forestall.RoleStandby, Positions: p.resources[1].Positions}
+		p.maxLag, p.agentStarted = 1<<20, p.second
+		other := forestall.Resource{ID: "shop-3", Group: "shop", Node: c.node, Role: forestall.RoleStandby, Positions: p.resources[1].Positions}
 		p.resources = append(p.resources, other)
 		p.elect().leader.SetLeaderless(time.Minute, false)
 		p.leader.Tick(p, at(p.second))
 		behind := false
-		for second := range 10 {
-			if p.granted = gap; second >= 5 { // an agent reports its gap only briefly
-				p.granted, c.other = forestall.StandbyPositions{}, forestall.StandbyPositions{}
-			}
+		for second := range 20 {
 			if now := at(p.second); second >= c.after {
-				p.leader.Report(other.Node, now, nil, []forestall.Observed{{Resource: other.ID, At: now, Running: "yes", Granted: c.other}}, nil)
+				p.leader.Report(other.Node, now, nil, []forestall.Observed{{Resource: other.ID, At: now, Running: "yes", GrantsKnownFor: p.knownSince(c.started)}}, nil)
 			}
 			behind = p.run(1, primaryLost).leader.View(p, at(p.second)).Seen["shop-2"].Behind
 		}
-		if behind != c.unknown {
-			t.Errorf("%s: behind is %t", name, behind)
+		if next := p.elect().run(5, primaryLost).leader.View(p, at(p.second)).Seen["shop-2"].Behind; behind != c.unknown || next != c.unknown {
+			t.Errorf("%s: behind is %t, and %t for the next leader", name, behind, next)
 		}
 	}
 }

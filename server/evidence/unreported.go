@@ -25,31 +25,37 @@ func (s *Store) NoteRenewal(id forestall.GroupID, at time.Time, lease time.Durat
 	}
 }
 
-// hasAllPositions reports whether the lag of any standby is known. That of the others then is too, because
-// a primary needs the grants of all of them.
-func (s *Store) hasAllPositions(g *group) bool {
-	for id, own := range g.positions.standbys {
-		r := s.resources[id]
-		if r != nil && !r.observed.At.IsZero() && own.Primary.Known() && own.Required != forestall.UnreportedPosition && !s.wroteUnreported(g, r) {
-			return true
-		}
-	}
-	return false
+// unreportedLimit is how long a primary may run after its last known position while the lag of its standbys
+// still counts as known. A primary whose agent has crashed runs until its lease ends, which must not prevent its failover.
+func (p *positions) unreportedLimit() time.Duration {
+	return max(p.lease, recentWrites+reportInterval) + TTL - 2*reportInterval
 }
 
-// wroteUnreported reports whether the primary of g may have run for too long after its last known position
-// for the lag of a standby to be known. A primary whose agent has crashed runs until its lease ends, which
-// must not prevent its failover.
-func (s *Store) wroteUnreported(g *group, standby *resource) bool {
+// noteWitness records whether the agent of a standby knows of all peer lease grants since before this leader's
+// election. Without a leader, the primary needs a grant from each node, so one such agent is enough.
+func (s *Store) noteWitness(p *positions, o forestall.Observed) {
+	primary, standby := s.resources[p.primary], s.resources[o.Resource]
+	if primary != nil && standby != nil && standby.owner != primary.owner && o.GrantsKnownFor.D() > max(o.At.Sub(s.since), 0)+recentWrites {
+		p.witnessed = true
+	}
+}
+
+// positionsOf returns the positions of the standby r. Its lag is unknown while the primary may have run unobserved
+// during a long time without a leader.
+func (s *Store) positionsOf(g *group, own *standbyPositions, r *resource) forestall.StandbyPositions {
+	p, primary, positions := &g.positions, s.resources[g.positions.primary], own.StandbyPositions
+	unseen := primary != nil && (primary.keepsWriting || s.crossSite || !p.witnessed)
+	if unseen && r.policy.MaxLag > 0 && s.leaderless > p.unreportedLimit() && g.writtenAt.IsZero() && p.grantedAt.IsZero() {
+		positions.Required = forestall.UnreportedPosition
+	}
+	return positions
+}
+
+// wroteUnreported reports whether the primary of g has run for longer than unreportedLimit after its last known position.
+func (s *Store) wroteUnreported(g *group) bool {
 	p, primary := &g.positions, s.resources[g.primary]
 	if primary == nil {
 		return false
-	}
-	limit := max(p.lease, recentWrites+reportInterval) + TTL - 2*reportInterval
-	// Without a leader, a primary runs only on the grants of the standby's agent, which reports their positions or that it may lack some.
-	unseen := primary.keepsWriting || s.crossSite && !standby.observed.At.IsZero() || standby.observed.Granted.Required == forestall.UnreportedPosition
-	if s.leaderless > limit && g.writtenAt.IsZero() && p.grantedAt.IsZero() && unseen {
-		return true
 	}
 	ranAt := p.renewedAt
 	for i := range primary.evidence {
@@ -57,5 +63,5 @@ func (s *Store) wroteUnreported(g *group, standby *resource) bool {
 			ranAt = latest(ranAt, e.At)
 		}
 	}
-	return ranAt.Sub(latest(primary.observed.At, p.grantedAt, s.since.Add(-recentWrites))) > limit
+	return ranAt.Sub(latest(primary.observed.At, p.grantedAt, s.since.Add(-recentWrites))) > p.unreportedLimit()
 }

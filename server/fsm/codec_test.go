@@ -94,6 +94,7 @@ func everyCommand() []Command {
 		RecordChecks{},
 		SetWatchdog{},
 		NoteGenerations{},
+		NoteRecovery{},
 		NoteRefusal{},
 		TakeLead{},
 		PutSecurity{},

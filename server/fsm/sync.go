@@ -74,20 +74,40 @@ func (t *tx) settleSync(c SettleSync) error {
 	if s.Index == 0 || c.Order != s.Index {
 		return fmt.Errorf("confirm synchronous standbys of %s: change %d was superseded by %d: %w", c.Group, c.Order, s.Index, forestall.ErrConflict)
 	}
-	if s.Settled {
+	if s.Settled && !s.Recovered.Known() {
 		return nil
 	}
 	have := map[forestall.ResourceID]bool{}
 	for _, h := range c.Have {
-		if slices.Contains(s.Ordered.Members, h.Resource) && h.Position.Contains(c.From) {
+		if slices.Contains(s.Ordered.Members, h.Resource) && h.Position.Contains(c.From) && !h.Position.Less(s.Recovered) {
 			have[h.Resource] = true
 		}
 	}
 	if len(have) < s.Ordered.K {
 		return refusef("confirm synchronous standbys of %s: guard caught-up: only %d members of the set (%s) have reached %s", c.Group, len(have), s.Ordered, c.From)
 	}
-	s.Held, s.Settled = s.Ordered, true
+	s.Held, s.Settled, s.Recovered = s.Ordered, true, forestall.Position{}
 	t.putSync(g, s, "synchronous standby set of %s is now %s", s.Writer, s.Held)
+	return nil
+}
+
+// NoteRecovery records that the writer of a group has started again, and has reached Position.
+// Commits that were waiting for a standby are now visible, so no standby counts until it has them.
+type NoteRecovery struct {
+	Group    forestall.GroupID  `json:"group"`
+	Position forestall.Position `json:"position"`
+}
+
+func (NoteRecovery) command() {}
+
+func (t *tx) noteRecovery(c NoteRecovery) error {
+	g, ok := t.Group(c.Group)
+	if !ok {
+		return unknown("group", c.Group)
+	}
+	s := g.Sync
+	s.Held, s.Recovered = forestall.SyncSet{}, c.Position
+	t.putSync(g, s, "%s has started again; automatic failover waits until its synchronous standbys have reached %s", s.Writer, c.Position)
 	return nil
 }
 

@@ -132,8 +132,12 @@ func requiredVersion(c Command) FeatureVersion {
 	switch c := c.(type) {
 	case PutGroup:
 		return FeatureVersion(c.Spec.FeatureVersion())
-	case NoteGenerations:
+	case NoteGenerations, NoteRecovery:
 		return SafeDefaults
+	case ReturnGroup:
+		if c.State.Group.Sync.Recovered.Known() {
+			return SafeDefaults
+		}
 	case SetVM:
 		if c.VM.Unreported {
 			return SafeDefaults

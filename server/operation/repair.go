@@ -122,9 +122,9 @@ func (r run) restarted(res forestall.TaskResult) Step {
 		c = append(c, r.route(routing.Readdress(route, r.src.ID, cmp.Or(res.Address, r.src.Address)), r.g.Epoch))
 	}
 	if verify {
-		return do(append(c, r.advance(stepVerify, "%s", res.Message))...)
+		return r.afterStart(r.src, res, append(c, r.advance(stepVerify, "%s", res.Message))...)
 	}
-	return do(append(c, r.end())...)
+	return r.afterStart(r.src, res, append(c, r.end())...)
 }
 
 // reassess resets the health of the restarted source and stores its new address.

@@ -280,7 +280,7 @@ func (r run) restartMember(m forestall.Resource) Step {
 	if _, covered := r.servingBeside(m); m.IsActive() && !covered { // clients are waiting
 		c = append(c, r.route(r.originalRoute(m), r.g.Epoch))
 	}
-	return do(append(c, r.advance(memberStep("verify", m), "%s", res.Message))...)
+	return r.afterStart(m, res, append(c, r.advance(memberStep("verify", m), "%s", res.Message))...)
 }
 
 // returnAs returns the transition that puts member m back into phase steady with the given

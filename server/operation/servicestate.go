@@ -92,7 +92,7 @@ func (r run) startInstance() Step {
 	case !done:
 		return r.inFlight(t, res)
 	case res.Address != "" && res.Address != r.src.Address:
-		return do(r.end(), fsm.SetAddress{Resource: r.src.ID, Address: res.Address})
+		return r.afterStart(r.src, res, r.end(), fsm.SetAddress{Resource: r.src.ID, Address: res.Address})
 	}
-	return do(r.end())
+	return r.afterStart(r.src, res, r.end())
 }

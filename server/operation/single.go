@@ -511,7 +511,7 @@ func (r run) awaitPromotion() Step {
 			end.Error = "the destination was lost during its promotion, with any writes that it had acknowledged: " + string(r.op.Source) + " is the primary again"
 		}
 	}
-	return do(append(r.withRoute(serving, cmp.Or(res.Address, r.dst.Address)), end)...)
+	return r.afterStart(r.dst, res, append(r.withRoute(serving, cmp.Or(res.Address, r.dst.Address)), end)...)
 }
 
 // mayRetryPromotion reports whether a failed promotion may be retried immediately on the same host.
@@ -624,5 +624,5 @@ func (r run) regrant(undone fsm.EndOperation) Step {
 	if r.op.Restore != nil && (!routing.SameWeights(r.g.Route, *r.op.Restore) || r.g.Route.Epoch != r.g.Epoch) {
 		c = append(c, r.route(routing.Restore(r.g.Route, *r.op.Restore), r.g.Epoch))
 	}
-	return do(append(c, undone)...)
+	return r.afterStart(r.src, res, append(c, undone)...)
 }

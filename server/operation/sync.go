@@ -39,6 +39,11 @@ func Synchronize(s fsm.State, id forestall.GroupID, v View, now time.Time) Step 
 	if reportsBypass(g.Sync, v.Seen[g.Sync.Writer]) && try(s, now, []fsm.Command{void}) == nil {
 		return do(void)
 	}
+	if g.Sync.Settled && g.Sync.Recovered.Known() { // this needs no task, so it also works if the writer has crashed again
+		if settle := settleSync(g, g.Sync.Recovered, v); try(s, now, []fsm.Command{settle}) == nil {
+			return do(settle)
+		}
+	}
 	all := s.ResourcesOf(id)
 	i := slices.IndexFunc(all, func(m forestall.Resource) bool {
 		return m.Role == forestall.RoleWriter && m.Phase == forestall.Steady && m.Health != forestall.HealthFailed
@@ -95,10 +100,7 @@ func Synchronize(s fsm.State, id forestall.GroupID, v View, now time.Time) Step 
 	res := v.Tasks[t.ID]
 	switch {
 	case res.Done && res.OK:
-		settle := fsm.SettleSync{Group: id, Order: committed.Index, From: res.Position}
-		for _, m := range committed.Ordered.Members {
-			settle.Have = append(settle.Have, fsm.FlushedPosition{Resource: m, Position: v.Seen[m].Received})
-		}
+		settle := settleSync(g, res.Position, v)
 		switch err := try(s, now, []fsm.Command{settle}); {
 		case err == nil:
 			return do(settle)
@@ -115,10 +117,30 @@ func Synchronize(s fsm.State, id forestall.GroupID, v View, now time.Time) Step 
 	return Step{Tasks: []forestall.Task{t}, Waiting: fmt.Sprintf("%s is applying the synchronous standby set (%s)", writer.ID, committed.Ordered)}
 }
 
+// settleSync returns the command that confirms the ordered set of g, if enough members have reached from.
+func settleSync(g forestall.Group, from forestall.Position, v View) fsm.SettleSync {
+	settle := fsm.SettleSync{Group: g.Spec.ID, Order: g.Sync.Index, From: from}
+	for _, m := range g.Sync.Ordered.Members {
+		settle.Have = append(settle.Have, fsm.FlushedPosition{Resource: m, Position: v.Seen[m].Received})
+	}
+	return settle
+}
+
+// afterStart returns the step with the commands c, which follow a task that has started m. If m was the writer
+// before, the same step suspends its guarantee, so that no router can send it clients first.
+func (r run) afterStart(m forestall.Resource, res forestall.TaskResult, c ...fsm.Command) Step {
+	note := fsm.NoteRecovery{Group: r.op.Group, Position: res.Position}
+	if sync := r.g.Sync; m.ID == sync.Writer && sync.Ordered.K > 0 && res.Position.Known() && r.s.MayWrite(note) == nil {
+		c = append(c, note)
+	}
+	return do(c...)
+}
+
 // reportsBypass reports whether the writer, which may have stopped, has let commits bypass the standbys on which a
 // failover relies. A running writer that is changing to a set with K above 1 has an intermediate setting.
 func reportsBypass(sync forestall.SyncState, seen Observation) bool {
-	if sync.Held.K == 0 || !seen.At.After(sync.Since) || seen.Report == nil || seen.Report.Data == nil {
+	relied := sync.Held.K > 0 || sync.Settled && sync.Recovered.Known()
+	if !relied || !seen.At.After(sync.Since) || seen.Report == nil || seen.Report.Data == nil {
 		return false
 	}
 	intermediate := !sync.Settled && sync.Ordered.K > 1 && seen.Replayed.Known()

@@ -129,6 +129,7 @@ func (w *world) single(t forestall.Task, p *proc, res forestall.TaskResult) fore
 			return bad("replayed %s of %s", p.at, min)
 		}
 		w.promote(t, p)
+		res.Position = p.at
 	case forestall.VerbPrepare, forestall.VerbWithhold:
 	case forestall.VerbDrain:
 		if !p.running {

@@ -14,18 +14,22 @@ import (
 type Granted struct {
 	mu     sync.Mutex
 	groups map[forestall.GroupID][]grant // of the last forestall.RecentWrites, oldest first
-	// completeSince is the first contact with a leader since the agent started, or granted a lease to a primary whose position was unknown.
-	completeSince time.Time
+	// contactAt is the first contact with a leader since the agent started, or granted a lease to a primary
+	// whose position was unknown. completeSince is the first one that was storedWithin later.
+	contactAt, completeSince time.Time
 }
 
-// reportGapFor is how long the agent tells a leader that its positions are incomplete.
-const reportGapFor = 5 * time.Second
+// storedWithin is how long a leader needs to store that grants were missed.
+const storedWithin = 5 * time.Second
 
 // NoteLeaderContact records a response from the leader.
 func (g *Granted) NoteLeaderContact() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.completeSince.IsZero() {
+	switch {
+	case g.contactAt.IsZero():
+		g.contactAt = time.Now()
+	case g.completeSince.IsZero() && time.Since(g.contactAt) >= storedWithin:
 		g.completeSince = time.Now()
 	}
 }
@@ -44,7 +48,7 @@ func (g *Granted) note(group forestall.GroupID, epoch uint64, position forestall
 	defer g.mu.Unlock()
 	if position == forestall.UnreportedPosition { // the earlier positions would pass for the primary's last ones
 		delete(g.groups, group)
-		g.completeSince = time.Time{}
+		g.contactAt, g.completeSince = time.Time{}, time.Time{}
 		return
 	}
 	if g.groups == nil {
@@ -54,18 +58,20 @@ func (g *Granted) note(group forestall.GroupID, epoch uint64, position forestall
 	g.groups[group] = append(recent, grant{epoch, position, time.Now()})
 }
 
-// Positions returns forestall.Observed.Granted for a member of group. It forgets the grants from before epoch.
-func (g *Granted) Positions(group forestall.GroupID, epoch uint64) forestall.StandbyPositions {
+// Positions returns Granted and GrantsKnownFor of forestall.Observed for a member of group. It forgets the
+// grants from before epoch.
+func (g *Granted) Positions(group forestall.GroupID, epoch uint64) (_ forestall.StandbyPositions, knownFor forestall.Duration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	if !g.completeSince.IsZero() {
+		knownFor = forestall.Duration(time.Since(g.completeSince).Truncate(time.Second))
+	}
 	recent := g.groups[group]
 	if len(recent) == 0 || recent[0].epoch < epoch {
-		if delete(g.groups, group); g.completeSince.IsZero() || time.Since(g.completeSince) < reportGapFor {
-			return forestall.StandbyPositions{Required: forestall.UnreportedPosition}
-		}
-		return forestall.StandbyPositions{}
+		delete(g.groups, group)
+		return forestall.StandbyPositions{}, knownFor
 	}
-	return forestall.StandbyPositions{Required: recent[0].position, Primary: recent[len(recent)-1].position}
+	return forestall.StandbyPositions{Required: recent[0].position, Primary: recent[len(recent)-1].position}, knownFor
 }
 
 // primaryPosition returns the last known position of the group's primary on this node, or zero.

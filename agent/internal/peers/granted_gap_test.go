@@ -8,25 +8,25 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 )
 
-func TestGrantsReportAGapUntilALeaderKnowsOfIt(t *testing.T) {
+func TestGrantsAreKnownOnceALeaderHasStoredTheirGap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var g Granted
-		expect := func(when string, want forestall.Position) {
+		expect := func(when string, want time.Duration) {
 			t.Helper()
-			if got := g.Positions("db", 1).Required; got != want {
+			time.Sleep(time.Minute)
+			if _, got := g.Positions("db", 1); got.D() != want {
 				t.Errorf("%s: got %v, want %v", when, got, want)
 			}
 		}
-		time.Sleep(time.Minute)
-		expect("after the start", forestall.UnreportedPosition)
+		expect("after the start", 0)
 		g.NoteLeaderContact()
-		time.Sleep(reportGapFor)
+		expect("after a brief contact", 0)
+		g.NoteLeaderContact()
+		expect("after another", time.Minute)
 		g.note("db", 1, forestall.Position{})
-		expect("after a grant to a stopped primary", forestall.Position{})
-		at := forestall.Position{Timeline: 1, Offset: 7}
-		g.note("db", 1, at)
-		expect("after a grant", at)
+		g.note("db", 1, forestall.Position{Timeline: 1, Offset: 7})
+		expect("after grants", 2*time.Minute)
 		g.note("db", 1, Config{}.primaryPosition("db"))
-		expect("after a grant to a lease holder", forestall.UnreportedPosition)
+		expect("after a grant to a lease holder", 0)
 	})
 }

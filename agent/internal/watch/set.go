@@ -52,8 +52,8 @@ type Config struct {
 	Watchable func(dir, path string) string
 	// CPUs returns the values for an observation's CPU and CPUs fields.
 	CPUs func(forestall.ResourceID) (used, total float64)
-	// Granted returns an observation's Granted field, given the group's highest epoch.
-	Granted func(forestall.GroupID, uint64) forestall.StandbyPositions
+	// Granted returns an observation's Granted and GrantsKnownFor fields, given the group's highest epoch.
+	Granted func(forestall.GroupID, uint64) (forestall.StandbyPositions, forestall.Duration)
 	// EvidenceTTL returns how long new evidence is valid.
 	EvidenceTTL func() time.Duration
 	// ReportFact receives evidence that a resource has exited or is running again.

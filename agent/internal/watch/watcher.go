@@ -149,7 +149,9 @@ func (w *Watcher) check(ctx context.Context) {
 	}
 	seen.Resource, seen.At, seen.DataSize = w.id, at.UTC(), w.dataSize.Load()
 	seen.Epoch, seen.Glass = w.cfg.Epochs.Highest(as.Resource.Group), w.cfg.Epochs.BreakGlass(ctx, as.Resource.Group, w.id)
-	seen.Granted = w.cfg.Granted(as.Resource.Group, seen.Epoch)
+	if as.Resource.Role == forestall.RoleStandby {
+		seen.Granted, seen.GrantsKnownFor = w.cfg.Granted(as.Resource.Group, seen.Epoch)
+	}
 	seen.CPU, seen.CPUs = w.cfg.CPUs(w.id)
 	if seen.Address == "" || seen.Running == "yes" && w.staysAtOldAddress(ctx, as.Resource, seen.Address) {
 		seen.Address = as.Resource.Address

@@ -235,6 +235,7 @@ type Command struct {
 	//	*Command_RecordChecks
 	//	*Command_SteerRollout
 	//	*Command_NoteGenerations
+	//	*Command_NoteRecovery
 	Body          isCommand_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -995,6 +996,15 @@ func (x *Command) GetNoteGenerations() []byte {
 	return nil
 }
 
+func (x *Command) GetNoteRecovery() []byte {
+	if x != nil {
+		if x, ok := x.Body.(*Command_NoteRecovery); ok {
+			return x.NoteRecovery
+		}
+	}
+	return nil
+}
+
 type isCommand_Body interface {
 	isCommand_Body()
 }
@@ -1315,6 +1325,10 @@ type Command_NoteGenerations struct {
 	NoteGenerations []byte `protobuf:"bytes,920,opt,name=note_generations,json=noteGenerations,proto3,oneof"` // JSON
 }
 
+type Command_NoteRecovery struct {
+	NoteRecovery []byte `protobuf:"bytes,921,opt,name=note_recovery,json=noteRecovery,proto3,oneof"` // JSON
+}
+
 func (*Command_InitCluster) isCommand_Body() {}
 
 func (*Command_PutEnvironment) isCommand_Body() {}
@@ -1472,6 +1486,8 @@ func (*Command_RecordChecks) isCommand_Body() {}
 func (*Command_SteerRollout) isCommand_Body() {}
 
 func (*Command_NoteGenerations) isCommand_Body() {}
+
+func (*Command_NoteRecovery) isCommand_Body() {}
 
 type InitCluster struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -5480,7 +5496,7 @@ const file_internal_wire_wire_proto_rawDesc = "" +
 	"\aRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05actor\x18\x02 \x01(\tR\x05actor\x126\n" +
-	"\bcommands\x18\x03 \x03(\v2\x1a.forestall.wire.v1.CommandR\bcommands\"\xac$\n" +
+	"\bcommands\x18\x03 \x03(\v2\x1a.forestall.wire.v1.CommandR\bcommands\"\xd4$\n" +
 	"\aCommand\x12\x19\n" +
 	"\bmay_skip\x18\x01 \x01(\bR\amaySkip\x12C\n" +
 	"\finit_cluster\x18\n" +
@@ -5580,7 +5596,8 @@ const file_internal_wire_wire_proto_rawDesc = "" +
 	"put_demand\x18\xbf\x06 \x01(\fH\x00R\tputDemand\x12&\n" +
 	"\rrecord_checks\x18\xb4\x06 \x01(\fH\x00R\frecordChecks\x12&\n" +
 	"\rsteer_rollout\x18\x9a\x03 \x01(\fH\x00R\fsteerRollout\x12,\n" +
-	"\x10note_generations\x18\x98\a \x01(\fH\x00R\x0fnoteGenerationsB\x06\n" +
+	"\x10note_generations\x18\x98\a \x01(\fH\x00R\x0fnoteGenerations\x12&\n" +
+	"\rnote_recovery\x18\x99\a \x01(\fH\x00R\fnoteRecoveryB\x06\n" +
 	"\x04bodyJ\x04\b\x02\x10\n" +
 	"\"U\n" +
 	"\vInitCluster\x12\x0e\n" +
@@ -6115,6 +6132,7 @@ func file_internal_wire_wire_proto_init() {
 		(*Command_RecordChecks)(nil),
 		(*Command_SteerRollout)(nil),
 		(*Command_NoteGenerations)(nil),
+		(*Command_NoteRecovery)(nil),
 	}
 	file_internal_wire_wire_proto_msgTypes[57].OneofWrappers = []any{
 		(*SnapshotRecord_Header)(nil),
