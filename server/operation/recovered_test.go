@@ -54,3 +54,24 @@ func TestStartOfPrimarySuspendsItsGuaranteeUntilAStandbyHasItsLog(t *testing.T) 
 		})
 	}
 }
+
+func TestPrimaryThatRunsAfterAFailedRestartLosesItsGuarantee(t *testing.T) {
+	w := synchronous(t)
+	w.procs["shop-1"].running, w.procs["shop-1"].writes = false, false
+	w.must(fsm.Transition{Resource: "shop-1", Trigger: fsm.TriggerFail, Hard: true, Reason: "it exited"})
+	w.agents["e1"].bad[forestall.VerbActivate] = "the result was lost"
+	if err := w.start(forestall.Restart, fsm.ActorPlanner, func(op *forestall.Operation) { op.Source = "shop-1" }); err != nil {
+		t.Fatal(err)
+	}
+	w.runUntilIdle(time.Minute)
+	for _, role := range []forestall.Role{"", forestall.RoleStandby, forestall.RoleWriter} {
+		w.now = w.now.Add(time.Second)
+		w.v.Seen["shop-1"] = Observation{Running: "yes", Role: role, At: w.now}
+		if step := Synchronize(w.s, shop, w.v, w.now); len(step.Commands) > 0 {
+			w.must(step.Commands...)
+		}
+		if held := w.group().Sync.Held; held.K == 0 != (role == forestall.RoleWriter) {
+			t.Errorf("with the role %q, commits are guaranteed on: %s", role, held)
+		}
+	}
+}

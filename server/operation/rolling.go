@@ -351,6 +351,7 @@ func (r run) stopRollingRestart(end fsm.EndOperation) Step {
 	action, id := fsm.RestartStep(r.op)
 	m, exists := r.s.Resource(id)
 	works := exists && !r.agentLost(m) && m.Health != forestall.HealthFailed
+	var started forestall.TaskResult
 	if works && action == "restart" {
 		t := r.restartTask(m)
 		res, done, _ := r.outcome(t)
@@ -365,7 +366,7 @@ func (r run) stopRollingRestart(end fsm.EndOperation) Step {
 		if !done {
 			return r.inFlight(t, res)
 		}
-		if works = failure == ""; works && r.v.Seen[m.ID].At.IsZero() {
+		if started, works = res, failure == ""; works && r.v.Seen[m.ID].At.IsZero() {
 			return wait("waiting for the first report of %s", m.ID)
 		}
 	} else if works && (action == "restart" || action == "verify") {
@@ -394,5 +395,5 @@ func (r run) stopRollingRestart(end fsm.EndOperation) Step {
 	if r.try(append(c, end)) != nil { // the original weights no longer apply
 		end.State = forestall.FailedOperation
 	}
-	return do(append(c, end)...)
+	return r.afterStart(m, started, append(c, end)...)
 }

@@ -36,7 +36,7 @@ func Synchronize(s fsm.State, id forestall.GroupID, v View, now time.Time) Step 
 	g, _ := s.Group(id)
 	can := g.Spec.Capabilities()
 	void := fsm.OrderSync{Group: id, Epoch: g.Epoch, Next: g.Sync.Ordered, Broken: true}
-	if reportsBypass(g.Sync, v.Seen[g.Sync.Writer]) && try(s, now, []fsm.Command{void}) == nil {
+	if seen := v.Seen[g.Sync.Writer]; (reportsBypass(g.Sync, seen) || startedUnconfirmed(s, g, seen)) && try(s, now, []fsm.Command{void}) == nil {
 		return do(void)
 	}
 	if g.Sync.Settled && g.Sync.Recovered.Known() { // this needs no task, so it also works if the writer has crashed again
@@ -134,6 +134,20 @@ func (r run) afterStart(m forestall.Resource, res forestall.TaskResult, c ...fsm
 		c = append(c, note)
 	}
 	return do(c...)
+}
+
+// startedUnconfirmed reports whether the writer runs although its last restart has failed, as when the result was lost.
+func startedUnconfirmed(s fsm.State, g forestall.Group, seen Observation) bool {
+	if g.Sync.Held.K == 0 || g.Operation != "" || seen.Role != forestall.RoleWriter {
+		return false
+	}
+	var last forestall.Operation
+	for op := range s.History(g.Spec.ID) {
+		if op.Kind == forestall.Restart {
+			last = op
+		}
+	}
+	return last.State == forestall.FailedOperation && last.EndedAt.After(g.Sync.Since) && seen.At.After(last.EndedAt)
 }
 
 // reportsBypass reports whether the writer, which may have stopped, has let commits bypass the standbys on which a
