@@ -99,9 +99,11 @@ func (r *run) judge(ctx context.Context, in Instance, members []procset.Proc) (*
 	if worker && len(members) > 0 {
 		r.suspects = add(in, r.suspects, filter(recent, func(p procset.Proc) bool { return !r.workedAfter(a, p.Start) && a.mayHaveStarted(p) }))
 	}
-	if in.Container && len(members) > 0 && !r.mounted && err == nil {
+	// The runtime's own processes have the host's mounts, until the last one executes the workload.
+	workload := func(p procset.Proc) bool { return in.Container && inContainer(p.PID) && executed(p) }
+	if i := slices.IndexFunc(members, workload); i >= 0 && !r.mounted && err == nil {
 		var p *peer
-		if p, err = mountedDaemon(members[0], others); p != nil {
+		if p, err = mountedDaemon(members[i], others); p != nil {
 			r.mounted, r.request = true, cmp.Or(r.request, newRequest(fmt.Sprintf("it mounts the socket %s", p), supervisor))
 		}
 	}
