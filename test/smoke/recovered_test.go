@@ -26,7 +26,8 @@ func TestFailoverKeepsACommitThatACrashMadeVisible(t *testing.T) {
 		}
 	}
 	c, secret, passes := databaseCluster(t)
-	_, err := c.Apply(t.Context(), strings.NewReplacer("degrade_after 1s", "strict", "action: move", "action: restart").Replace(database(secret, port(t), passes)))
+	strict := strings.NewReplacer("degrade_after 1s", "strict", "action: move", "action: restart")
+	_, err := c.Apply(t.Context(), strict.Replace(database(secret, port(t), passes)))
 	check(err)
 	primary, standby := awaitPair(t, c)
 	const rows = "SELECT count(*) FROM t"

@@ -32,7 +32,8 @@ func TestMountsOfAContainerRuntimeAreNotTheContainers(t *testing.T) {
 	for member, want := range map[procset.Proc]bool{server(t, "plain", nil): false, workload: true} {
 		ref := drivers.Ref{Dir: t.TempDir(), Spec: forestall.GroupSpec{WriterPolicy: forestall.Single}}
 		report := forestall.Observed{Running: "yes", Data: &forestall.DataState{}}
-		new(Tracker).Observe(t.Context(), Instance{Ref: ref, Container: true, Members: func() ([]procset.Proc, error) { return []procset.Proc{member}, nil }}, &report)
+		members := func() ([]procset.Proc, error) { return []procset.Proc{member}, nil }
+		new(Tracker).Observe(t.Context(), Instance{Ref: ref, Container: true, Members: members}, &report)
 		if strings.Contains(report.Data.Unfenceable, "it mounts the socket") != want {
 			t.Errorf("as the workload: %t; unfenceable is %q", want, report.Data.Unfenceable)
 		}
