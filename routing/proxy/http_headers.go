@@ -20,7 +20,7 @@ import (
 const eventStream = "text/event-stream"
 
 // forwardingHeaders are accepted only from listen.trusted_proxies.
-var forwardingHeaders = []string{"X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto", "Forwarded"}
+var forwardingHeaders = []string{"X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto", "X-Real-Ip", "Forwarded"}
 
 // header is like Header.Get for a canonical name.
 func header(h http.Header, name string) string {
@@ -99,7 +99,8 @@ func (r *request) prepare() {
 
 func (r *request) setForwardingHeaders() {
 	h, client := r.Header, r.from.Source.Addr()
-	values := []string{r.conn.addressText(client), r.Host, "http"}
+	address := r.conn.addressText(client)
+	values := []string{address, r.Host, "http", address}
 	// A proxy that sends a PROXY header may not read HTTP, so the other headers could be the client's own.
 	if r.conn.start.encrypted || r.from.proxied && strings.EqualFold(header(h, "X-Forwarded-Proto"), "https") {
 		values[2] = "https"
@@ -108,7 +109,7 @@ func (r *request) setForwardingHeaders() {
 	if !trusted {
 		delete(h, "Forwarded")
 	} else if earlier := h["X-Forwarded-For"]; len(earlier) > 0 {
-		values[0] = strings.Join(earlier, ", ") + ", " + values[0]
+		values[0], values[3] = strings.Join(earlier, ", ")+", "+address, forwardedClient(h, client, r.listen).String()
 	}
 	for i, name := range forwardingHeaders[:len(values)] {
 		if i == 0 || !trusted || h[name] == nil {
@@ -117,6 +118,7 @@ func (r *request) setForwardingHeaders() {
 	}
 	if !client.IsValid() {
 		delete(h, "X-Forwarded-For")
+		delete(h, "X-Real-Ip")
 	}
 }
 

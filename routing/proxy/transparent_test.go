@@ -47,7 +47,7 @@ func (p *peer) note(what ...any)     { p.seen = append(p.seen, fmt.Sprintln(what
 // noteHeader records the received headers, except those that the router is documented to
 // change.
 func (p *peer) noteHeader(h http.Header) {
-	for _, name := range []string{"Connection", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto"} {
+	for _, name := range []string{"Connection", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto", "X-Real-Ip"} {
 		h.Del(name)
 	}
 	if h.Get("Content-Length") == "0" {
@@ -280,13 +280,14 @@ func TestEarlyResponseToUploadReachesClient(t *testing.T) {
 
 func TestForwardingHeadersAreKeptOnlyFromTrustedProxies(t *testing.T) {
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		w.Header().Set("Seen", fmt.Sprint(r.Header["X-Forwarded-For"], r.Header["X-Forwarded-Proto"], r.Header["X-Forwarded-Host"], r.Header["Forwarded"], r.Header["Upgrade"]))
+		w.Header().Set("Seen", fmt.Sprint(r.Header["X-Forwarded-For"], r.Header["X-Forwarded-Proto"], r.Header["X-Forwarded-Host"], r.Header["Forwarded"], r.Header["Upgrade"],
+			r.Header["X-Real-Ip"]))
 	}))
 	defer s.Close()
 	const (
-		all      = "X-Forwarded-For: 203.0.113.7\r\nX-Forwarded-Proto: https\r\nX-Forwarded-Host: a.example\r\nForwarded: for=x\r\n"
-		replaced = "[127.0.0.1] [http] [shop] [] []"
-		kept     = "[203.0.113.7, 127.0.0.1] [https] [a.example] [for=x] []"
+		all      = "X-Forwarded-For: 203.0.113.7\r\nX-Forwarded-Proto: https\r\nX-Forwarded-Host: a.example\r\nForwarded: for=x\r\nX-Real-IP: 192.0.2.9\r\n"
+		replaced = "[127.0.0.1] [http] [shop] [] [] [127.0.0.1]"
+		kept     = "[203.0.113.7, 127.0.0.1] [https] [a.example] [for=x] [] [192.0.2.9]"
 	)
 	for _, c := range []struct{ trusted, headers, want string }{
 		{"", all, replaced},
@@ -294,6 +295,7 @@ func TestForwardingHeadersAreKeptOnlyFromTrustedProxies(t *testing.T) {
 		{"127.0.0.1", all, kept},
 		{"::1 127.0.0.0/8", all, kept},
 		{"127.0.0.1", "", replaced},
+		{"127.0.0.1", "X-Forwarded-For: 192.0.2.9, 203.0.113.7\r\n", "[192.0.2.9, 203.0.113.7, 127.0.0.1] [http] [shop] [] [] [203.0.113.7]"},
 		{"", "Connection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settings: AA\r\n", replaced},
 	} {
 		p := dialPeer(t, httpRouter(t, s.Listener.Addr().String(), func(l *forestall.ListenSpec) { l.TrustedProxies = strings.Fields(c.trusted) }))
