@@ -53,6 +53,10 @@ func (rs Routers) applyAll(ctx context.Context, routes []forestall.Route) []erro
 			return
 		}
 		for _, route := range routes {
+			if i > 0 && isReservation(route) {
+				results[i] = append(results[i], rs[i].Remove(ctx, route.Group))
+				continue
+			}
 			results[i] = append(results[i], rs[i].Apply(ctx, route))
 		}
 	}
@@ -72,6 +76,11 @@ func (rs Routers) applyAll(ctx context.Context, routes []forestall.Route) []erro
 		}
 	}
 	return joined
+}
+
+// isReservation reports whether a route only keeps its names from other groups in the built-in router.
+func isReservation(r forestall.Route) bool {
+	return len(r.Listen.Hosts) > 0 && len(r.Endpoints) == 0 && r.Listen.ReadOnly == nil
 }
 
 // asRouters returns r as a list, which is nil if r is.

@@ -287,8 +287,21 @@ func (c cachedGroup) update(s fsm.State, g forestall.Group, resources []forestal
 		routed := hosted
 		routed.Route, routed.Adaptive, routed.Avoided = new(g.Route), Adaptive(s, g), avoided(s, g.Route)
 		next.routed = reuse(c.routed, &routed)
+	} else if g.Spec.Listen != nil && len(g.Spec.Listen.Hosts) > 0 {
+		routed := hosted
+		routed.Route = reservation(s, g)
+		next.routed = reuse(c.routed, &routed)
 	}
 	return next
+}
+
+// reservation returns a route that rejects the clients of a group without endpoints. Another group's wildcard
+// or shorter path would otherwise get their requests and cookies.
+func reservation(s fsm.State, g forestall.Group) *forestall.Route {
+	r := g.Route
+	r.Listen = s.ListenOf(g.Spec)
+	r.Listen.HoldMax, r.Listen.ReadOnly = 0, nil
+	return &r
 }
 
 // resource returns the cache entry for want, reusing the parts that are still valid.
