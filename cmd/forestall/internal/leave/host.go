@@ -180,7 +180,7 @@ func (h *host) tearDown(ctx context.Context, r *report, start []string) error {
 	}
 	archive, err := os.Readlink(leavingFile)
 	if err == nil {
-		err = h.moveFiles(ctx, archive)
+		err = errors.Join(h.moveFiles(ctx, archive), deleteSecrets(archive))
 	}
 	if err != nil {
 		return err
@@ -188,7 +188,7 @@ func (h *host) tearDown(ctx context.Context, r *report, start []string) error {
 	if data, _ := os.ReadDir(filepath.Join(h.DataDir, "resources")); h.DataDir != "" && len(data) > 0 {
 		r.did("workload data remains in %s; do not delete that directory", filepath.Join(h.DataDir, "resources"))
 	}
-	r.did("%s has left; its configuration and keys are now in %s", hostName(h.name()), archive)
+	r.did("%s has left; its keys and secrets were deleted, and its configuration and audit log are now in %s", hostName(h.name()), archive)
 	return os.Remove(leavingFile)
 }
 

@@ -53,7 +53,7 @@ func Command(env *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use: "leave [HOST]", Short: "Take a host out of the cluster", Args: cobra.MaximumNArgs(1),
 		Long: "Run it as root on the host. It moves the host's work away, removes its standbys, node, server and login, stops Forestall's\n" +
-			"processes, and moves their files aside. It refuses if a workload would stop, and is safe to repeat.\n\n" +
+			"processes, deletes their keys, and moves their other files aside. It refuses if a workload would stop, and is safe to repeat.\n\n" +
 			"With HOST, it only removes that host from the cluster. Use this form for a host that has no login or is lost.",
 		Example: "  forestall leave\n  forestall leave --release\n  forestall leave s3 --lost",
 	}
