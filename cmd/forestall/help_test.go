@@ -21,6 +21,7 @@ func TestEveryCommandHasValidExample(t *testing.T) {
 		}
 		for line := range strings.Lines(c.Example) {
 			line, _, _ = strings.Cut(strings.TrimSpace(line), " > ")
+			line = strings.TrimPrefix(line, "echo TOKEN | ")
 			if strings.Contains(line, "<(") {
 				continue // process substitution is shell syntax
 			}

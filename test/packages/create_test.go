@@ -20,7 +20,7 @@ func threeHosts(t *testing.T, o systemd.Options) *site {
 	for _, host := range servers {
 		s.run(host, "cd %q; tools/package/install.sh '' /usr; systemctl daemon-reload", s.repo)
 	}
-	join := regexp.MustCompile(`forestall join \S+`).FindString(s.run("s1", "forestall init"))
+	join := regexp.MustCompile(`echo \S+ \| forestall join`).FindString(s.run("s1", "forestall init"))
 	s.run("s2", "%s", join)
 	s.run("s3", "%s", join)
 	return s

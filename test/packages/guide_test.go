@@ -126,8 +126,8 @@ func (s *site) follow(blocks []string, webhook string) (output string, commands 
 			}
 			continue
 		}
-		if printed := regexp.MustCompile(`(?m)^    (forestall join .*)$`).FindStringSubmatch(output); printed != nil {
-			line = strings.Replace(line, "forestall join TOKEN", printed[1], 1)
+		if printed := regexp.MustCompile(`(?m)^    (echo .* forestall join)$`).FindStringSubmatch(output); printed != nil {
+			line = strings.Replace(line, "echo TOKEN | forestall join", printed[1], 1)
 		}
 		for _, host := range hosts {
 			out := s.run(host, "%s", strings.Replace(line, "WEBHOOK_URL", webhook, 1))

@@ -28,9 +28,9 @@ func TestSetupOnVariedHosts(t *testing.T) {
 	}
 	const proxy = "https_proxy=http://127.0.0.1:3128"
 	s.run("s1", "mkdir -p /etc/forestall; echo %s > /etc/forestall/server.env", proxy)
-	join := regexp.MustCompile(`forestall join \S+`).FindString(prints("s1", "umask 077; "+proxy+" forestall init --hosts 1", "(2001:db8::1)"))
+	join := regexp.MustCompile(`echo \S+ \| forestall join`).FindString(prints("s1", "umask 077; "+proxy+" forestall init --hosts 1", "(2001:db8::1)"))
 	prints("s1", "setpriv --reuid forestall-workload test -x /var/lib/forestall-agent/resources; echo accessible", "accessible")
-	prints("s2", "unset HOME; "+proxy+" "+join, "(2001:db8::2)")
+	prints("s2", "unset HOME; export "+proxy+"; "+join, "(2001:db8::2)")
 	prints("s2", "unset HOME; "+proxy+" forestall status", "leader")
 	prints("s1", "rm -r ~/.config/forestall; forestall-server admin -config /etc/forestall/server.yaml -login; forestall status", "leader")
 	prints("s2", "HOME=/nonexistent setpriv --reuid nobody forestall status", "with sudo")
@@ -40,7 +40,8 @@ func TestSetupOnVariedHosts(t *testing.T) {
 	s.run("s2", "nft delete table inet f")
 	s.await("s1", "! forestall doctor | grep UDP", ``)
 
-	prints("s2", join, "unchanged, and belongs to cluster forestall as a server and an agent, in environment s2")
+	prints("s2", join, "unchanged, and belongs to cluster forestall-")
+	prints("s2", join, "as a server and an agent, in environment s2")
 	s.outside(fmt.Sprintf("cd %s; cp -a --parents etc/{forestall,passwd,group} var/lib/forestall-agent %s", s.hosts["s2"].Path("/"), s.hosts["s3"].Path("/")))
 	prints("s3", join, "clone of s2")
 	prints("s3", "forestall leave --force --yes", "may be a clone")

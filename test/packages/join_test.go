@@ -50,7 +50,7 @@ func TestInitAndJoin(t *testing.T) {
 	s.run("s1", "systemctl stop other")
 	out := s.run("s1", "forestall init --hosts 3")
 	t.Log(out)
-	join := regexp.MustCompile(`forestall join \S+`).FindString(out)
+	join := regexp.MustCompile(`echo \S+ \| forestall join`).FindString(out)
 	s.await("s1", "forestall init", "unchanged")
 	s.fails("s1", "forestall init --cluster other", "belongs to cluster forestall")
 

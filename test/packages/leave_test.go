@@ -19,7 +19,7 @@ func (s *site) formCluster(hosts ...string) {
 	for _, host := range hosts {
 		s.installWithScripts(host)
 		if token == "" {
-			token = regexp.MustCompile(`forestall join (\S+)`).FindStringSubmatch(s.run(host, "forestall init --hosts 4"))[1]
+			token = regexp.MustCompile(`echo (\S+) \| forestall join`).FindStringSubmatch(s.run(host, "forestall init --hosts 4"))[1]
 		} else {
 			s.run(host, "forestall join %s", token)
 		}
@@ -87,6 +87,10 @@ func TestLeaveOneHostAtATime(t *testing.T) {
 	s.await("s2", writeOrders("s2"), "^2$")
 	s.run("s2", "curl -f s2:8002/healthz")
 	s.fails("s2", "forestall leave --yes", "forestall group release")
+
+	if left := s.run("s3", "grep -rlE 'PRIVATE KEY|sealed/' /var/lib/forestall* /etc/forestall ~/.config/forestall || true"); left != "" {
+		t.Errorf("keys or secrets are left on s3:\n%s", left)
+	}
 
 	// s3 can join again after it has left.
 	t.Log(s.run("s3", "forestall leave --yes"))
@@ -197,7 +201,7 @@ standbys: [{environment: s1, when: {always: true}}]`)
 	s.fails("s2", "systemctl is-enabled postgres-orders-3", "disabled")
 	s.await("s3", writeOrders("s1"), "^2$")
 
-	if out := s.run("s1", "forestall leave s3 --yes"); !strings.Contains(out, "forestall join TOKEN --environment s3") {
+	if out := s.run("s1", "forestall leave s3 --yes"); !strings.Contains(out, "forestall join --environment s3") {
 		t.Errorf("no warning that the group has no standby:\n%s", out)
 	}
 }

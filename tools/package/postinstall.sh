@@ -7,7 +7,7 @@ for account in forestall:/var/lib/forestall forestall-workload:/nonexistent; do
 done
 if [ ! -e /etc/forestall/server.yaml ] && [ ! -e /etc/forestall/agent.yaml ]; then
 	echo "To start a cluster on this host, run: forestall init"
-	echo "To add this host to a cluster, run:   forestall join TOKEN"
+	echo "To add this host to a cluster, run:   echo TOKEN | forestall join"
 fi
 [ -d /run/systemd/system ] || exit 0
 systemctl daemon-reload

@@ -20,7 +20,7 @@ function HostToken() {
     return (
       <Stack>
         <Text>Install the package on each host, and run this as root within an hour. It is not shown again.</Text>
-        <Code block>forestall join &apos;{create.data.secret}&apos;</Code>
+        <Code block>echo &apos;{create.data.secret}&apos; | forestall join</Code>
         {!!create.data.servers && (
           <Notice tone="warn">Hosts that become servers with admin access: {create.data.servers}.</Notice>
         )}

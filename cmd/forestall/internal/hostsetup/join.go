@@ -31,18 +31,21 @@ func JoinCommand(env *cli.Env) *cobra.Command {
 		Use: "join [TOKEN]", Short: "Add this host to a cluster",
 		Long: "The token comes from forestall init, or from forestall token create --role host. Every host gets an agent. While the\n" +
 			"cluster has fewer than three servers, it also gets a server, and root is logged in as an admin.\n" +
+			"The token is read from standard input by default, because other users can see an argument in the process list.\n" +
 			"A failed attempt is undone, and repeating a successful one changes nothing.",
-		Example: "  forestall join TOKEN\n  forestall join --token-file /root/token --environment rack-2 --agent-only",
+		Example: "  echo TOKEN | forestall join\n  forestall join --token-file /root/token --environment rack-2 --agent-only",
 		Args:    cobra.MaximumNArgs(1),
 	}
-	file := cmd.Flags().String("token-file", "", "`FILE` that contains the token, or - for standard input; keeps it out of the process list")
+	file := cmd.Flags().String("token-file", "", "`FILE` that contains the token, or - for standard input")
 	agentOnly := cmd.Flags().Bool("agent-only", false, "set up no server, even if the cluster lacks one")
 	return h.command(cmd, func(ctx context.Context, args []string) error {
-		if (*file == "") == (len(args) == 0) {
-			return cli.Usagef("give either a TOKEN or --token-file; create a token on a server: forestall token create --role host")
-		}
-		if *file != "" {
-			data, err := env.ReadFile(*file)
+		switch {
+		case *file != "" && len(args) > 0:
+			return cli.Usagef("give either a TOKEN or --token-file")
+		case *file == "" && len(args) == 0 && env.Interactive:
+			return cli.Usagef("run: echo TOKEN | forestall join; create a token on a server: forestall token create --role host")
+		case len(args) == 0:
+			data, err := env.ReadFile(cmp.Or(*file, "-"))
 			if err != nil {
 				return err
 			}

@@ -62,7 +62,7 @@ func (m *member) replaceCopy(ctx context.Context, id string, nodes []*forestallp
 			}
 		}
 	}
-	remedy := "change its spec, or run on a new host: forestall join TOKEN --environment " + m.Host
+	remedy := "change its spec, or run on a new host: echo TOKEN | forestall join --environment " + m.Host
 	if selectsHosts(g.GetSpec()) {
 		remedy = fmt.Sprintf("its spec selects hosts, so replace %s there, both as an environment and in hosts.names", m.Host)
 	}

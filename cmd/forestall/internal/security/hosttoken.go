@@ -21,7 +21,7 @@ func createHostToken(ctx context.Context, env *cli.Env, c *client.Client, hosts 
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(env.Err, "%s It is not shown again. Use it with: forestall join TOKEN\n", DescribeHostToken(r))
+	fmt.Fprintf(env.Err, "%s It is not shown again. Use it with: %s\n", DescribeHostToken(r), JoinCommand("TOKEN"))
 	return env.Show(r, func(w io.Writer) { fmt.Fprintln(w, r.GetSecret()) })
 }
 
@@ -34,10 +34,11 @@ func DescribeHostToken(r *forestallpb.CreateHostTokenResponse) string {
 	return text + "."
 }
 
-// JoinCommand returns the shell command with which a host uses a host token.
+// JoinCommand returns the shell command with which a host uses a host token. echo is built into the shell,
+// so the token is not in the process list.
 func JoinCommand(token string) string {
 	if strings.Contains(token, "[") { // an IPv6 address
 		token = "'" + token + "'"
 	}
-	return "forestall join " + token
+	return "echo " + token + " | forestall join"
 }
