@@ -66,8 +66,8 @@ type MySQLSpec struct {
 	// each event before it acknowledges it.
 	Settings map[string]string `json:"settings,omitempty" redact:"true"`
 	// TLS can be issued, which gives each server a certificate from the cluster's CA and renews
-	// it, or disable. With issued, standbys verify their source. Default: issued for a new group, unless
-	// it has a certificate of its own or adopts a MariaDB server, which would need a restart.
+	// it, or disable. With issued, standbys verify their source. Default: issued, unless
+	// the group has a certificate of its own or adopts a MariaDB server, which would need a restart.
 	TLS string `json:"tls,omitempty"`
 	// BinlogDir is an existing directory on each node. The servers that Forestall creates keep
 	// their binary and relay logs in subdirectories of it. Default: the resource's directory.

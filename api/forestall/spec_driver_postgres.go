@@ -76,7 +76,8 @@ type PostgresSpec struct {
 	// Settings holds postgresql.conf settings. Those that Forestall manages, such as
 	// primary_conninfo, are rejected.
 	Settings map[string]string `json:"settings,omitempty" redact:"true"`
-	// HBA lists pg_hba.conf lines for clients. Default: [host all all all scram-sha-256].
+	// HBA lists pg_hba.conf lines for clients. A new group with tls issued gets hostssl instead of
+	// host, except on loopback. Default: [host all all all scram-sha-256].
 	HBA []string `json:"hba,omitempty" redact:"true"`
 	// CopyRate limits a base backup in bytes per second, from 32KiB to 1GiB. Default:
 	// 64MiB.
@@ -128,8 +129,8 @@ type PostgresSpec struct {
 	// Barman and pg_receivewal. Default: none.
 	Slots []string `json:"slots,omitempty"`
 	// TLS can be issued, which gives each server a certificate from the cluster's CA and
-	// renews it, or disable. With issued, replication uses sslmode verify-full. Default: issued for a
-	// new group, unless it has TLS settings or a certificate of its own.
+	// renews it, or disable. With issued, replication uses sslmode verify-full. Default: issued,
+	// unless the group has TLS settings or a certificate of its own.
 	TLS string `json:"tls,omitempty"`
 	// PgBackRest is the group's stanza. Forestall archives WAL to it, creates standbys from its
 	// backups and uses it for point-in-time recovery. Default: none.

@@ -67,9 +67,9 @@ type RedisSpec struct {
 	Modules []string `json:"modules,omitempty" redact:"true"`
 	// TLS makes the servers accept only TLS connections. Default: no encryption.
 	TLS *RedisTLS `json:"tls,omitempty"`
-	// ReplicationTLS can be issued or disable. With issued, replicas connect to a second port, with TLS and
-	// certificates from the cluster's CA. Clients keep the plain port. Default: issued for a new group,
-	// unless it sets tls or its program lacks TLS.
+	// ReplicationTLS can be issued or disable. With issued, replicas, probes and routers connect to the server's port
+	// plus 10000, with TLS and certificates from the cluster's CA. Direct clients keep the plain port.
+	// Default: issued, unless the group sets tls.
 	ReplicationTLS string `json:"replication_tls,omitempty"`
 	// Adopt names a running primary to take over instead of creating an empty one.
 	Adopt *RedisAdoptSpec `json:"adopt,omitempty"`

@@ -1,5 +1,9 @@
 package forestall
 
+import (
+	"slices"
+)
+
 // AgentFeatureVersion is the cluster feature version whose spec fields this release's agents implement.
 const AgentFeatureVersion = 9
 
@@ -12,7 +16,14 @@ type feature struct {
 }
 
 // specFeatures lists the features that this release adds. A release empties it (docs/adr/0176).
-var specFeatures []feature
+var specFeatures = []feature{
+	{field: "listen.backend_tls", onHosts: true, used: GroupSpec.RoutesToRedisTLS},
+	{field: "listen.tls", used: func(s GroupSpec) bool { return s.Listen != nil && s.Listen.TLS == TLSOffer }},
+	{field: "metrics.tls", used: func(s GroupSpec) bool { return s.Metrics.TLS != "" }},
+	{field: "probes.options.allow_plaintext", used: func(s GroupSpec) bool {
+		return slices.ContainsFunc(s.Probes, func(p ProbeSpec) bool { return p.Options["allow_plaintext"] != "" })
+	}},
+}
 
 // FeatureVersion returns the cluster feature version that s requires, or 0 if that of the previous release will do.
 func (s GroupSpec) FeatureVersion() uint32 {

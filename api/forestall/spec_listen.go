@@ -36,8 +36,10 @@ type ListenSpec struct {
 	// Default: tcp, but the unencrypted calls of a multi-writer group with a grpc probe are balanced.
 	Protocol string `json:"protocol,omitempty"`
 	// TLS is how the router treats client encryption. With terminate (protocols http and
-	// postgres), it requires TLS and decrypts it. Protocol postgres also has refuse, and
-	// pass, which forwards TLS end to end but cannot migrate sessions. Default: refuse.
+	// postgres), it requires TLS and decrypts it. Protocol postgres also has refuse; offer, which
+	// also admits clients without TLS; and pass, which forwards TLS end to end but cannot migrate
+	// sessions. Default: terminate with postgres.tls issued on an address other than loopback, or
+	// offer for such a group from before 0.6.0, and otherwise refuse.
 	TLS string `json:"tls,omitempty"`
 	// PassFile is the path, on each node, of a password file in libpq's .pgpass format.
 	// Sessions of its users are migrated to a new primary; others are closed between
@@ -70,8 +72,8 @@ type ListenSpec struct {
 	ProxyProtocol string `json:"proxy_protocol,omitempty"`
 	// TrustedProxies lists the IP addresses or CIDR ranges of proxies in front of the
 	// router. With protocol http, they may send a PROXY protocol header or the Forwarded,
-	// X-Forwarded-For, X-Forwarded-Host and X-Forwarded-Proto headers, which are discarded
-	// for other clients. With protocol tcp, they must send a PROXY protocol header.
+	// X-Forwarded-For, X-Forwarded-Host, X-Forwarded-Proto and X-Real-IP headers, which are
+	// discarded for other clients. With protocol tcp, they must send a PROXY protocol header.
 	// Default: none.
 	TrustedProxies []string `json:"trusted_proxies,omitempty"`
 	// CertFile is the path, on each node, of the PEM certificate chain for tls: terminate.
@@ -82,7 +84,8 @@ type ListenSpec struct {
 	KeyFile string `json:"key_file,omitempty" names:"file"`
 	// BackendTLS is how the router encrypts connections to the group's resources: disable,
 	// require (without verification), verify-ca or verify-full. Only for protocols http
-	// and postgres. Default: verify-full with postgres.tls, otherwise disable.
+	// and postgres, and for Redis. Default: verify-full with postgres.tls or redis.replication_tls
+	// issued, otherwise disable.
 	BackendTLS string `json:"backend_tls,omitempty"`
 	// BackendCAFile is the path, on each node, of the CA certificates for backend_tls.
 	// Default: the cluster's CA.

@@ -1,9 +1,57 @@
 package forestall
 
-import "cmp"
+import (
+	"cmp"
+	"math"
+	"net/netip"
+	"strconv"
+	"strings"
+)
 
 // TLSTerminate is the value of ListenSpec.TLS with which the router terminates TLS.
 const TLSTerminate = "terminate"
+
+// TLSOffer is like TLSTerminate for PostgreSQL, but also admits clients without TLS.
+const TLSOffer = "offer"
+
+// ProtocolRedisTLS relays like ProtocolTCP, over verified TLS to the second port of a Redis server. Only routes have
+// it, and a router of the previous release takes it for ProtocolTCP.
+const ProtocolRedisTLS = "redis-tls"
+
+// IsLoopback reports whether only clients on a router's own host can reach l.
+func (l ListenSpec) IsLoopback() bool {
+	address, _ := netip.ParseAddrPort(l.Address)
+	return strings.HasPrefix(l.Address, "localhost:") || address.Addr().IsLoopback()
+}
+
+// OffersTLS reports whether the spec leaves it open if the clients of a PostgreSQL router on the network must use TLS.
+func (s GroupSpec) OffersTLS() bool {
+	l := s.Listen
+	return l.HoldsSessions() && l.TLS == "" && !l.IsLoopback() && s.BackendTLS() == BackendTLSVerifyFull
+}
+
+// RoutesToRedisTLS reports whether routers connect to the second port of a Redis server.
+func (s GroupSpec) RoutesToRedisTLS() bool {
+	return s.Redis != nil && s.Redis.ReplicationTLS == TLSIssued && s.Listen != nil && s.Listen.BackendTLS == BackendTLSVerifyFull
+}
+
+// RedisTLSPortOffset is the distance from a Redis server's port to its second one, which has the issued certificate.
+const RedisTLSPortOffset = 10000
+
+// RedisTLSPort returns the second port of the Redis server on port.
+func RedisTLSPort(port int) int {
+	if port+RedisTLSPortOffset > math.MaxUint16 {
+		return port - RedisTLSPortOffset
+	}
+	return port + RedisTLSPortOffset
+}
+
+// RedisTLSAddress is like RedisTLSPort for a host:port.
+func RedisTLSAddress(address string) string {
+	i := strings.LastIndexByte(address, ':') + 1
+	port, _ := strconv.Atoi(address[i:]) // drivers report numbers
+	return address[:i] + strconv.Itoa(RedisTLSPort(port))
+}
 
 // Values of ListenSpec.BackendTLS. They have the meanings of libpq's sslmode.
 const (
@@ -27,7 +75,8 @@ func (s GroupSpec) BackendTLS() string {
 	}
 }
 
-func (l ListenSpec) validateTLS(f *fieldChecker) {
+func (s GroupSpec) validateListenTLS(f *fieldChecker) {
+	l := s.Listen
 	layer7 := l.IsHTTP() || l.Protocol == ProtocolPostgres
 	switch {
 	case l.TLS == TLSTerminate && !layer7:
@@ -43,7 +92,11 @@ func (l ListenSpec) validateTLS(f *fieldChecker) {
 	}
 	mode := cmp.Or(l.BackendTLS, BackendTLSDisable)
 	oneOf(f, "listen.backend_tls", mode, BackendTLSDisable, BackendTLSRequire, BackendTLSVerifyCA, BackendTLSVerifyFull)
-	if mode != BackendTLSDisable && (!layer7 || l.TLS == TLSPass) {
+	switch {
+	case mode == BackendTLSDisable, s.RoutesToRedisTLS() && l.BackendCAFile == "":
+	case s.Redis != nil && s.Redis.TLS == nil:
+		f.add("listen.backend_tls", mode, "use verify-full with redis.replication_tls: issued and without listen.backend_ca_file, or use disable")
+	case !layer7 || l.TLS == TLSPass:
 		f.add("listen.backend_tls", mode, "remove this field; with protocol tcp or tls: pass, the client negotiates TLS with the backend")
 	}
 	if l.BackendCAFile != "" && mode != BackendTLSVerifyCA && mode != BackendTLSVerifyFull {

@@ -27,8 +27,12 @@ type MetricsSpec struct {
 	// Port is the port of the metrics endpoint, if it is the same for every instance. Default:
 	// ${metrics_port} if the process section uses that variable, or else the instance's port.
 	Port int `json:"port,omitempty"`
-	// Scheme is http or https. The certificate is not verified. Default: http.
+	// Scheme is http or https. Default: http.
 	Scheme string `json:"scheme,omitempty"`
+	// TLS is verify to check the certificate against the system's CAs and the instance's address, or
+	// any to accept any certificate. It requires scheme https. Default: verify for the drivers
+	// external and libvirt, and any for the others, whose instances are on the scraping node.
+	TLS string `json:"tls,omitempty"`
 }
 
 // MetricsAddress returns the host:port of the metrics endpoint of the instance at address, or "" if
@@ -57,6 +61,11 @@ func (s GroupSpec) validateMetricsEndpoint(f *fieldChecker) {
 	f.inRange("metrics.port", m.Port, 0, 65535)
 	if m.Scheme != "" && m.Scheme != "http" && m.Scheme != "https" {
 		f.add("metrics.scheme", m.Scheme, "use http or https")
+	}
+	if m.TLS != "" && m.Scheme != "https" {
+		f.add("metrics.tls", m.TLS, "set metrics.scheme to https, or remove this field")
+	} else if m.TLS != "" {
+		oneOf(f, "metrics.tls", m.TLS, "verify", "any")
 	}
 	switch {
 	case !s.Process.NamesMetricsPort():

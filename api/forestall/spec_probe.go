@@ -70,15 +70,18 @@ func ProbeTypes() map[string]ProbeType {
 		return all
 	}
 	token := file("a bearer token")
+	plaintext := ProbeOption{Form: `true`, Remedy: "use true to let other nodes send the probe's token or password without TLS"}
 	return map[string]ProbeType{
 		"http": {Options: encrypted(map[string]ProbeOption{
-			"token_file": token,
-			"host":       {Form: `[][A-Za-z0-9_.:-]+`, Remedy: "use the value of the Host header, such as shop.example.org; the default is server_name, or else the resource's address"},
+			"token_file": token, "allow_plaintext": plaintext,
+			"host": {Form: `[][A-Za-z0-9_.:-]+`, Remedy: "use the value of the Host header, such as shop.example.org; the default is server_name, or else the resource's address"},
 		}), Subjects: []string{"status", "body", "header:", "json:"}},
 		"tcp":  {Options: map[string]ProbeOption{"port": port}},
 		"exec": {Subjects: []string{"perf:"}},
-		"grpc": {Options: encrypted(map[string]ProbeOption{"token_file": token, "service": text("give the service to check; the default is the whole server")})},
-		"tls":  {Options: encrypted(nil)},
+		"grpc": {Options: encrypted(map[string]ProbeOption{
+			"token_file": token, "allow_plaintext": plaintext, "service": text("give the service to check; the default is the whole server"),
+		})},
+		"tls": {Options: encrypted(nil)},
 		"dns": {Options: map[string]ProbeOption{
 			"port": port,
 			"name": needed("give the name to resolve, such as shop.example.org"),
@@ -86,10 +89,11 @@ func ProbeTypes() map[string]ProbeType {
 		}, Subjects: []string{"answer", "ttl"}},
 		"icmp": {},
 		"mysql": {Options: encrypted(map[string]ProbeOption{
-			"user":          needed("give the user to log in as"),
-			"password_file": {Form: `/.+|secret:.+`, Remedy: "use secret:NAME, or the absolute path, on the probing nodes, of a file with the password"},
-			"database":      text("give the database to connect to"),
-			"query":         text("give the query to run; the default is SELECT 1"),
+			"user":            needed("give the user to log in as"),
+			"password_file":   {Form: `/.+|secret:.+`, Remedy: "use secret:NAME, or the absolute path, on the probing nodes, of a file with the password"},
+			"allow_plaintext": plaintext,
+			"database":        text("give the database to connect to"),
+			"query":           text("give the query to run; the default is SELECT 1"),
 		}), Subjects: []string{"result"}},
 		"smtp": {Options: encrypted(map[string]ProbeOption{
 			"from": {Form: `[^\s<>]+@[^\s<>]+`, Remedy: "use a sender address, such as probe@example.org"},

@@ -90,9 +90,9 @@ func (e Expectation) Holds(got string) error {
 	if holds {
 		return nil
 	}
-	quote := strconv.Quote
-	if e.Subject == "body" {
-		quote = QuoteOutput
+	quote := QuoteOutput
+	if e.Subject == "took" || e.Subject == "status" { // neither is a workload's data
+		quote = strconv.Quote
 	}
 	return fmt.Errorf("%s is %s, expected %s %s", e.Subject, quote(got[:min(len(got), 120)]), e.Operator, e.Value)
 }

@@ -82,7 +82,7 @@ func (s GroupSpec) Validate() error {
 		if s.Listen.IsHTTP() && s.WriterPolicy == Single {
 			f.add("listen.protocol", s.Listen.Protocol, "use tcp or set writer_policy: multi; the HTTP router does not support single-writer groups")
 		}
-		oneOf(f, "listen.tls", cmp.Or(s.Listen.TLS, TLSRefuse), TLSRefuse, TLSPass, TLSTerminate)
+		oneOf(f, "listen.tls", cmp.Or(s.Listen.TLS, TLSRefuse), TLSRefuse, TLSPass, TLSOffer, TLSTerminate)
 		if s.Listen.PassFile != "" && !strings.HasPrefix(s.Listen.PassFile, "/") {
 			f.add("listen.pass_file", s.Listen.PassFile, "use an absolute path")
 		}
@@ -183,6 +183,6 @@ func (s GroupSpec) validateSecurityOptions(f *fieldChecker) {
 	}
 	s.validateReplicationTLS(f)
 	if s.Listen != nil {
-		s.Listen.validateTLS(f)
+		s.validateListenTLS(f)
 	}
 }

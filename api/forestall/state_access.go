@@ -46,6 +46,33 @@ const (
 	TokenSession = "session" // a browser session
 )
 
+// createdVia separates an API token from its own creator in JoinToken.CreatedBy.
+const createdVia = " by "
+
+// AsCreator returns the CreatedBy of an API token that the API token t creates. It names the creators of t too,
+// because t may expire first.
+func (t JoinToken) AsCreator() string { return t.ID + createdVia + t.CreatedBy }
+
+// Creators returns the names in CreatedBy. The last is that of a user.
+func (t JoinToken) Creators() []string { return strings.Split(t.CreatedBy, createdVia) }
+
+// DependentTokens returns the tokens whose secrets the user or API token name may still hold: its API tokens, sessions
+// and unused join tokens, and theirs in turn. A user who has logged in with such a token has a key of their own.
+func DependentTokens(all []JoinToken, name string) (found []JoinToken) {
+	for holders := []string{name}; len(holders) > 0; holders = holders[1:] {
+		for _, t := range all {
+			known := t.ID == name || slices.ContainsFunc(found, func(f JoinToken) bool { return f.ID == t.ID })
+			if known || t.UsedBy != "" || t.Role == Revoked || !slices.Contains(t.Creators(), holders[0]) {
+				continue
+			}
+			if found = append(found, t); t.Role == TokenAPI {
+				holders = append(holders, t.ID)
+			}
+		}
+	}
+	return found
+}
+
 // Grant is the identity and role that the holder of a token acts with.
 type Grant struct {
 	// Name is the actor name that events record.

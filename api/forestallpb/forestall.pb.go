@@ -5599,6 +5599,7 @@ func (x *RevokeTokenRequest) GetRequestId() string {
 
 type RevokeTokenResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
+	Dependents    []string               `protobuf:"bytes,1,rep,name=dependents,proto3" json:"dependents,omitempty"` // the API tokens and unused join tokens that its holder had created, which were revoked too
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5631,6 +5632,13 @@ func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
 // Deprecated: Use RevokeTokenResponse.ProtoReflect.Descriptor instead.
 func (*RevokeTokenResponse) Descriptor() ([]byte, []int) {
 	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{92}
+}
+
+func (x *RevokeTokenResponse) GetDependents() []string {
+	if x != nil {
+		return x.Dependents
+	}
+	return nil
 }
 
 type SaveSnapshotRequest struct {
@@ -8128,6 +8136,7 @@ type Assignment struct {
 	Receipt            []byte             `protobuf:"bytes,63,opt,name=receipt,proto3" json:"receipt,omitempty"`                                                   // opaque; proves to any leader that the state of this assignment was committed
 	CrossSite          []string           `protobuf:"bytes,230,rep,name=cross_site,json=crossSite,proto3" json:"cross_site,omitempty"`                             // groups that the federation log manages
 	FederationCa       []byte             `protobuf:"bytes,231,opt,name=federation_ca,json=federationCa,proto3" json:"federation_ca,omitempty"`                    // PEM trust bundles of all datacenters
+	Datacenter         string             `protobuf:"bytes,233,opt,name=datacenter,proto3" json:"datacenter,omitempty"`                                            // the name of the node's datacenter in the federation
 	FederationRevision uint64             `protobuf:"varint,232,opt,name=federation_revision,json=federationRevision,proto3" json:"federation_revision,omitempty"` // stored by the agent: revision of the cross-site part
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
@@ -8266,6 +8275,13 @@ func (x *Assignment) GetFederationCa() []byte {
 		return x.FederationCa
 	}
 	return nil
+}
+
+func (x *Assignment) GetDatacenter() string {
+	if x != nil {
+		return x.Datacenter
+	}
+	return ""
 }
 
 func (x *Assignment) GetFederationRevision() uint64 {
@@ -10575,8 +10591,11 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x12RevokeTokenRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1d\n" +
 	"\n" +
-	"request_id\x18\x02 \x01(\tR\trequestId\"\x15\n" +
-	"\x13RevokeTokenResponse\"\x15\n" +
+	"request_id\x18\x02 \x01(\tR\trequestId\"5\n" +
+	"\x13RevokeTokenResponse\x12\x1e\n" +
+	"\n" +
+	"dependents\x18\x01 \x03(\tR\n" +
+	"dependents\"\x15\n" +
 	"\x13SaveSnapshotRequest\"*\n" +
 	"\x14SaveSnapshotResponse\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\"m\n" +
@@ -10804,7 +10823,7 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\n" +
 	"cross_site\x18\xe6\x01 \x01(\v2\x18.forestall.v1.AssignmentH\x00R\tcrossSite\x12?\n" +
 	"\fvalid_epochs\x18\xf0\x01 \x01(\v2\x19.forestall.v1.ValidEpochsH\x00R\vvalidEpochsB\x06\n" +
-	"\x04item\"\xf8\x04\n" +
+	"\x04item\"\x99\x05\n" +
 	"\n" +
 	"Assignment\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12<\n" +
@@ -10823,7 +10842,10 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\areceipt\x18? \x01(\fR\areceipt\x12\x1e\n" +
 	"\n" +
 	"cross_site\x18\xe6\x01 \x03(\tR\tcrossSite\x12$\n" +
-	"\rfederation_ca\x18\xe7\x01 \x01(\fR\ffederationCa\x120\n" +
+	"\rfederation_ca\x18\xe7\x01 \x01(\fR\ffederationCa\x12\x1f\n" +
+	"\n" +
+	"datacenter\x18\xe9\x01 \x01(\tR\n" +
+	"datacenter\x120\n" +
 	"\x13federation_revision\x18\xe8\x01 \x01(\x04R\x12federationRevision\"C\n" +
 	"\x0fAvoidedEndpoint\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x1a\n" +

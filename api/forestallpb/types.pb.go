@@ -3216,6 +3216,7 @@ type MetricsSpec struct {
 	Limits        []*MetricLimit         `protobuf:"bytes,5,rep,name=limits,proto3" json:"limits,omitempty"`
 	Port          int32                  `protobuf:"varint,6,opt,name=port,proto3" json:"port,omitempty"`
 	Scheme        string                 `protobuf:"bytes,7,opt,name=scheme,proto3" json:"scheme,omitempty"`
+	Tls           string                 `protobuf:"bytes,8,opt,name=tls,proto3" json:"tls,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3295,6 +3296,13 @@ func (x *MetricsSpec) GetPort() int32 {
 func (x *MetricsSpec) GetScheme() string {
 	if x != nil {
 		return x.Scheme
+	}
+	return ""
+}
+
+func (x *MetricsSpec) GetTls() string {
+	if x != nil {
+		return x.Tls
 	}
 	return ""
 }
@@ -13937,7 +13945,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x06status\x18\x03 \x01(\x05R\x06status\x12\x12\n" +
 	"\x04body\x18\x04 \x01(\tR\x04body\x123\n" +
 	"\atimeout\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\atimeout\x12\x1a\n" +
-	"\bstatuses\x18\x06 \x01(\tR\bstatuses\"\xce\x01\n" +
+	"\bstatuses\x18\x06 \x01(\tR\bstatuses\"\xe0\x01\n" +
 	"\vMetricsSpec\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1a\n" +
 	"\brequests\x18\x02 \x01(\tR\brequests\x12\x16\n" +
@@ -13945,7 +13953,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\alatency\x18\x04 \x01(\tR\alatency\x121\n" +
 	"\x06limits\x18\x05 \x03(\v2\x19.forestall.v1.MetricLimitR\x06limits\x12\x12\n" +
 	"\x04port\x18\x06 \x01(\x05R\x04port\x12\x16\n" +
-	"\x06scheme\x18\a \x01(\tR\x06scheme\";\n" +
+	"\x06scheme\x18\a \x01(\tR\x06scheme\x12\x10\n" +
+	"\x03tls\x18\b \x01(\tR\x03tls\";\n" +
 	"\vMetricLimit\x12\x16\n" +
 	"\x06metric\x18\x01 \x01(\tR\x06metric\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\x01R\x05limit\"\x94\x03\n" +

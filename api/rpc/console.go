@@ -83,7 +83,8 @@ func (c console) SignOut(ctx context.Context, _ *forestallpb.SignOutRequest) (*f
 	if caller.Token == "" {
 		return nil, fmt.Errorf("%w: this client uses a certificate and has no session to end", forestall.ErrRefused)
 	}
-	return &forestallpb.SignOutResponse{}, c.plane.backend.RevokeToken(ctx, Write{Caller: caller}, caller.Token)
+	_, err := c.plane.backend.RevokeToken(ctx, Write{Caller: caller}, caller.Token)
+	return &forestallpb.SignOutResponse{}, err
 }
 
 func (c console) CreateAPIToken(ctx context.Context, r *forestallpb.CreateAPITokenRequest) (*forestallpb.CreateAPITokenResponse, error) {

@@ -32,6 +32,7 @@ const (
 type State interface {
 	Index() uint64
 	ClusterID() string
+	DatacenterName() string
 	Environment(forestall.EnvironmentID) (forestall.Environment, bool)
 	Environments() iter.Seq[forestall.Environment]
 	Node(forestall.NodeID) (forestall.Node, bool)
@@ -369,7 +370,8 @@ type TokenIssuer interface {
 	// CreateToken returns a new token and its secret, which cannot be retrieved later.
 	// Only user tokens have a name.
 	CreateToken(ctx context.Context, w Write, role, name string, env forestall.EnvironmentID, ttl time.Duration) (forestall.JoinToken, string, error)
-	RevokeToken(context.Context, Write, string) error
+	// RevokeToken also revokes the tokens that depend on this one, and returns their IDs.
+	RevokeToken(context.Context, Write, string) ([]string, error)
 }
 
 // Restorer saves and restores snapshots, and completes a recovery.

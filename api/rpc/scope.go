@@ -73,7 +73,7 @@ func (l limitedRole) HasEnvironment(id forestall.EnvironmentID) bool {
 	if len(l.Environments) == 0 || id == "" {
 		return l.RoleBinding.HasEnvironment(id)
 	}
-	here := l.state.ClusterID()
+	here := l.state.DatacenterName()
 	home, qualified := cmp.Or(l.home, here), string(id)
 	switch _, exists := l.state.Environment(id); {
 	case l.home != "" && here == federationLog:

@@ -13,7 +13,7 @@ import (
 type secretState struct{ siteState }
 
 func (secretState) HasSecrets(forestall.GroupID) bool { return true }
-func (secretState) ClusterID() string                 { return "c1" }
+func (secretState) DatacenterName() string            { return "c1" }
 
 func (secretState) Environment(forestall.EnvironmentID) (forestall.Environment, bool) {
 	return forestall.Environment{}, true

@@ -639,10 +639,11 @@ func (p *controlPlane) CreateToken(ctx context.Context, r *forestallpb.CreateTok
 
 func (p *controlPlane) RevokeToken(ctx context.Context, r *forestallpb.RevokeTokenRequest) (*forestallpb.RevokeTokenResponse, error) {
 	w, err := write(ctx, r)
-	if err == nil {
-		err = p.backend.RevokeToken(ctx, w, r.GetId())
+	if err != nil {
+		return nil, err
 	}
-	return &forestallpb.RevokeTokenResponse{}, err
+	dependents, err := p.backend.RevokeToken(ctx, w, r.GetId())
+	return &forestallpb.RevokeTokenResponse{Dependents: dependents}, err
 }
 
 // enrollment issues certificates to clients that have a join token.

@@ -29,9 +29,12 @@ func (t *tx) raiseVersion(to FeatureVersion) {
 	if to >= reasonCodes && !t.Has(reasonCodes) {
 		t.storeCodes()
 	}
-	restore := to >= keptRelaying && !t.Has(keptRelaying)
+	restore, offer := to >= keptRelaying && !t.Has(keptRelaying), to >= SafeDefaults && !t.Has(SafeDefaults)
 	if t.cluster.Rules = to; restore {
 		t.restoreRelaying()
+	}
+	if offer {
+		t.offerTLS()
 	}
 }
 

@@ -19,6 +19,15 @@ func (t *tx) restoreRelaying() {
 	}
 }
 
+// offerTLS updates the routes of the PostgreSQL groups whose routers begin to offer TLS at SafeDefaults.
+func (t *tx) offerTLS() {
+	for _, id := range t.GroupIDs() {
+		if g, _ := t.Group(id); g.Spec.OffersTLS() {
+			t.applyListen(id)
+		}
+	}
+}
+
 // needsNewDefaults reports whether a spec would change its meaning in a group that keeps the early defaults.
 func needsNewDefaults(spec forestall.GroupSpec) bool {
 	_, usesDefault := spec.WithDefaultStatus(200)

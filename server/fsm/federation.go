@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -24,6 +25,8 @@ type Federation struct {
 	Generation  uint64       `json:"generation"`
 	Seed        string       `json:"seed"`
 	Datacenters []Datacenter `json:"datacenters,omitempty"`
+	// Self is the name of this datacenter, unless it is that of its cluster.
+	Self string `json:"self,omitempty"`
 
 	// Log is true in the federation log. Automatic is true there if a majority of its
 	// voters survives the loss of any one site.
@@ -55,9 +58,14 @@ type Federation struct {
 	Index uint64 `json:"index"` // increases with each change
 }
 
-// Datacenter is a member of a federation. Its name is that of its cluster.
+// DatacenterName returns the name of this cluster in its federation.
+func (s State) DatacenterName() string { return cmp.Or(s.Federation().Self, s.ClusterID()) }
+
+// Datacenter is a member of a federation.
 type Datacenter struct {
-	Name    string   `json:"name"`
+	Name string `json:"name"`
+	// Cluster is the name in its certificates, unless that is Name. Several members may have the same.
+	Cluster string   `json:"cluster,omitempty"`
 	CA      string   `json:"ca"` // PEM trust bundle
 	Servers []string `json:"servers,omitempty"`
 	Witness bool     `json:"witness,omitempty"`

@@ -100,6 +100,12 @@ func (s State) ListenOf(spec forestall.GroupSpec) forestall.ListenSpec {
 	if s.Has(requestRouting) && spec.ImpliesGRPC() && !s.keepsRelaying(spec.ID) {
 		l.Protocol = forestall.ProtocolDetect
 	}
+	if spec.RoutesToRedisTLS() {
+		l.Protocol, l.BackendTLS = forestall.ProtocolRedisTLS, ""
+	}
+	if s.Has(SafeDefaults) && spec.OffersTLS() {
+		l.TLS = forestall.TLSOffer
+	}
 	return l
 }
 

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/forestall/forestall/api/forestall"
 )
@@ -136,6 +137,10 @@ func requiredVersion(c Command) FeatureVersion {
 		return SafeDefaults
 	case ReturnGroup:
 		if c.State.Group.Sync.Recovered.Known() {
+			return SafeDefaults
+		}
+	case PutFederation:
+		if c.Federation.Self != "" || slices.ContainsFunc(c.Federation.Datacenters, func(d Datacenter) bool { return d.Cluster != "" }) {
 			return SafeDefaults
 		}
 	case SetVM:

@@ -6,7 +6,6 @@ import (
 	"bytes"
 	"fmt"
 	"io"
-	"os"
 	"strings"
 	"unicode/utf8"
 
@@ -60,12 +59,22 @@ func Read(name string, r io.Reader) ([]byte, error) {
 
 // ReadFile calls [Read] on the file at path.
 func ReadFile(path string) ([]byte, error) {
-	f, err := os.Open(path)
+	f, err := open(path)
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close() //nolint:errcheck // the file was only read
 	return Read(path, f)
+}
+
+// ReadBytes is like ReadFile, but does not decode the content.
+func ReadBytes(path string) ([]byte, error) {
+	f, err := open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close() //nolint:errcheck // the file was only read
+	return io.ReadAll(io.LimitReader(f, MaxSize))
 }
 
 // ReadSecret returns the password or token in a file, without the line ends that follow it. Spaces

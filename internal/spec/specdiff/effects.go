@@ -41,7 +41,7 @@ var fields = withDriverFields(map[Effect]string{
 	Restart:   "instances", // raising it is live
 	Live: `
 		kind workload max_instances state scratch_data confined depends_on priority caller_timeout start_timeout
-		metrics.path metrics.port metrics.scheme metrics.requests metrics.errors metrics.latency
+		metrics.path metrics.port metrics.scheme metrics.tls metrics.requests metrics.errors metrics.latency
 		metrics.limits.metric metrics.limits.limit
 
 		monitoring.prometheus monitoring.signals monitoring.alerts monitoring.alert_sender

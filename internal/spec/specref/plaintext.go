@@ -2,7 +2,6 @@ package specref
 
 import (
 	"cmp"
-	"net"
 	"slices"
 	"strings"
 
@@ -39,16 +38,16 @@ func PlaintextOf(s forestall.GroupSpec, awaitsRestart bool) (all []Plaintext) {
 	case m != nil:
 		add(awaitsRestart, "replication, until the servers have been restarted", "")
 	case r != nil && r.TLS == nil:
-		add(r.ReplicationTLS != forestall.TLSIssued, "replication", "set redis.replication_tls to issued")
-		add(true, "the connections of clients, probes and agents", "create the group with redis.tls")
+		add(r.ReplicationTLS != forestall.TLSIssued, "replication and probes", "set redis.replication_tls to issued")
+		add(s.Listen != nil && !s.RoutesToRedisTLS(), "routers to the instances", "set listen.backend_tls to verify-full")
+		add(s.Listen == nil || !s.Listen.IsLoopback(), "the connections of clients", "set listen.address to 127.0.0.1, or create the group with redis.tls")
 	}
 	if s.Libvirt != nil {
 		add(!s.Libvirt.Migration.TLS, "VM migration", "set libvirt.migration.tls to true")
 		add(strings.HasPrefix(s.Libvirt.Migration.URI, "qemu+tcp:"), "the libvirt connection for migrations", "use qemu+ssh or qemu+tls in libvirt.migration.uri")
 	}
 	if l := s.Listen; l != nil && (l.IsHTTP() || l.Protocol == forestall.ProtocolPostgres) && l.TLS != forestall.TLSPass {
-		host, _, _ := net.SplitHostPort(l.Address)
-		add(l.TLS != forestall.TLSTerminate && host != "localhost" && !net.ParseIP(host).IsLoopback(), "clients to the routers", "set listen.tls to terminate")
+		add(l.TLS != forestall.TLSTerminate && !l.IsLoopback(), "clients to the routers", "set listen.tls to terminate")
 		add(cmp.Or(s.BackendTLS(), forestall.BackendTLSDisable) == forestall.BackendTLSDisable, "routers to the instances", "set listen.backend_tls")
 	}
 	for _, p := range s.Probes {

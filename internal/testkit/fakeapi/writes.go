@@ -112,9 +112,9 @@ func (b *Backend) CreateToken(_ context.Context, w rpc.Write, role, name string,
 }
 
 // RevokeToken applies fsm.DeleteToken.
-func (b *Backend) RevokeToken(_ context.Context, w rpc.Write, id string) error {
+func (b *Backend) RevokeToken(_ context.Context, w rpc.Write, id string) ([]string, error) {
 	_, err := b.write(w, fsm.DeleteToken{ID: id})
-	return err
+	return nil, err
 }
 
 // SaveSnapshot sends the state as a snapshot file, in two parts.
