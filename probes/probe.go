@@ -9,7 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"strconv"
 	"strings"
 	"time"
 
@@ -36,6 +35,8 @@ type Target struct {
 	Spec     forestall.ProbeSpec
 	Vars     forestall.Variables // values of ${...} variables in exec commands
 	Group    forestall.GroupSpec // supplies the credentials for database probes
+	CAFile   string              // the cluster's CAs, which verify issued certificates
+	Own      bool                // the resource runs on this node
 
 	observer *expiry.Observer // set by Run
 }
@@ -193,10 +194,11 @@ func Values(all map[string]string) func(string) (string, error) {
 	}
 }
 
-// Line returns up to 120 bytes of the first line of a response, with control
-// characters escaped for display.
-func Line(text string) string {
-	text, _, _ = strings.Cut(strings.TrimSpace(text), "\n")
-	quoted := strconv.QuoteToGraphic(strings.TrimSpace(text[:min(len(text), 120)]))
-	return strings.ReplaceAll(quoted[1:len(quoted)-1], `\"`, `"`)
+// Quote returns up to 120 bytes of the first line of a response, marked as output that viewers must not see.
+// It returns "" for an empty response.
+func Quote(text string) string {
+	if text, _, _ = strings.Cut(strings.TrimSpace(text), "\n"); text == "" {
+		return ""
+	}
+	return forestall.QuoteOutput(text[:min(len(text), 120)])
 }

@@ -26,7 +26,7 @@ func TestRunMapsProbeResultToVerdict(t *testing.T) {
 	}{
 		"done":                      {func(context.Context, Target) (Answer, error) { return Answer{Reason: "ok"}, nil }, nil, Pass, "ok", 0},
 		"as expected":               {func(context.Context, Target) (Answer, error) { return Answer{Reason: "ok", Value: values}, nil }, []string{"value < 8", "value > 6", "took < 1h"}, Pass, "ok", 1},
-		"not as expected":           {func(context.Context, Target) (Answer, error) { return Answer{Value: values}, nil }, []string{"value < 8", "value < 7"}, Fail, `value is "7", expected < 7`, 0},
+		"not as expected":           {func(context.Context, Target) (Answer, error) { return Answer{Value: values}, nil }, []string{"value < 8", "value < 7"}, Fail, `value is ⟦7⟧, expected < 7`, 0},
 		"missing value":             {func(context.Context, Target) (Answer, error) { return Answer{Value: values}, nil }, []string{"other < 8"}, Fail, "no such value", 0},
 		"probe type without values": {func(context.Context, Target) (Answer, error) { return Answer{}, nil }, []string{"value < 8"}, Inconclusive, "has no value", 0},
 		"malformed expectation":     {func(context.Context, Target) (Answer, error) { return Answer{}, nil }, []string{"value"}, Inconclusive, "expect[0]", 0},
@@ -111,7 +111,7 @@ func TestUnreadableSecretIsInconclusive(t *testing.T) {
 
 func TestResponseTextIsEscapedAndTruncated(t *testing.T) {
 	for text, want := range map[string]string{"  a \"b\" é\nmore": `a "b" é`, "\x1b[2Jgone": `\x1b[2Jgone`, strings.Repeat("x", 500): strings.Repeat("x", 120)} {
-		if got := Line(text); got != want {
+		if got := Quote(text); got != "⟦"+want+"⟧" {
 			t.Errorf("%q: %q", text, got)
 		}
 	}

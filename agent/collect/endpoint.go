@@ -26,6 +26,8 @@ const maxHeaderBytes = 16 << 10
 type endpoint struct {
 	url   string
 	proxy string // version of the PROXY protocol, or ""
+	// verify is true if the certificate of an https endpoint must be valid.
+	verify bool
 
 	request *http.Request
 	conn    net.Conn // nil while disconnected
@@ -36,7 +38,7 @@ type endpoint struct {
 // metricsEndpoint returns the metrics endpoint of the instance at address.
 func metricsEndpoint(spec *forestall.GroupSpec, address string) endpoint {
 	at := spec.MetricsAddress(address)
-	e := endpoint{url: cmp.Or(spec.Metrics.Scheme, "http") + "://" + at + spec.Metrics.Path}
+	e := endpoint{url: cmp.Or(spec.Metrics.Scheme, "http") + "://" + at + spec.Metrics.Path, verify: spec.Metrics.TLS == "verify"}
 	if at == address { // only the serving port is behind the router
 		e.proxy = spec.ProxyProtocol()
 	}
@@ -73,8 +75,7 @@ func (e *endpoint) connect(ctx context.Context) error {
 		return err
 	}
 	if u.Scheme == "https" {
-		// A certificate seldom names an instance's address, and the request has no credentials.
-		conn = tls.Client(conn, &tls.Config{MinVersion: tls.VersionTLS12, ServerName: u.Hostname(), InsecureSkipVerify: true})
+		conn = tls.Client(conn, &tls.Config{MinVersion: tls.VersionTLS12, ServerName: u.Hostname(), InsecureSkipVerify: !e.verify})
 	}
 	e.conn, e.limited.R = conn, conn
 	e.buf = bufio.NewReadWriter(bufio.NewReader(&e.limited), bufio.NewWriterSize(conn, 512))

@@ -123,7 +123,7 @@ func seriesName(metric string) string {
 // matchesTarget reports whether c's URL and settings still match t, which is at address.
 func (c *scraper) matchesTarget(t *Target, address string) bool {
 	m, e := t.Spec.Metrics, metricsEndpoint(&t.Spec, address)
-	return c.url == e.url && c.limit == t.Spec.CallerTimeout.D().Seconds() && c.proxy == e.proxy &&
+	return c.url == e.url && c.limit == t.Spec.CallerTimeout.D().Seconds() && c.proxy == e.proxy && c.verify == e.verify &&
 		c.spec.Requests == m.Requests && c.spec.Errors == m.Errors && c.spec.Latency == m.Latency && slices.Equal(c.spec.Limits, m.Limits)
 }
 

@@ -1,6 +1,8 @@
 package collect
 
 import (
+	"crypto/tls"
+	"errors"
 	"io"
 	"net"
 	"net/http"
@@ -24,4 +26,14 @@ func TestScrapeUsesMetricsPortAndScheme(t *testing.T) {
 		{Resource: "service", PIDs: pids, Address: serving.String(), Spec: forestall.GroupSpec{Metrics: metrics, Listen: &forestall.ListenSpec{ProxyProtocol: "v2"}}},
 		{Resource: "worker", PIDs: pids, Spec: forestall.GroupSpec{Metrics: metrics, Kind: forestall.Service, Process: &forestall.ProcessSpec{}}},
 	}, func(b []Batch) bool { return values(b[1])["app.depth"] == 3 && values(b[2])["app.depth"] == 3 })
+}
+
+func TestScrapeVerifiesTheCertificate(t *testing.T) {
+	server := httptest.NewTLSServer(http.NotFoundHandler())
+	defer server.Close()
+	spec := forestall.GroupSpec{Metrics: forestall.MetricsSpec{Path: "/metrics", Scheme: "https", TLS: "verify"}}
+	err := newScraper(spec, server.Listener.Addr().String()).fetch(t.Context())
+	if !errors.As(err, new(*tls.CertificateVerificationError)) {
+		t.Errorf("got %v", err)
+	}
 }

@@ -13,6 +13,8 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/internal/file/textfile"
+	"github.com/forestall/forestall/internal/install/setup"
+	"github.com/forestall/forestall/internal/net/tlsx"
 	"github.com/forestall/forestall/internal/spec/conf"
 	"github.com/forestall/forestall/probes"
 )
@@ -32,6 +34,7 @@ func probe(ctx context.Context, args []string, out io.Writer) error {
 	file := flags.String("group", "", "group spec `FILE`")
 	address := flags.String("address", "", "`HOST:PORT` of a resource")
 	only := flags.String("name", "", "`PROBE` to run; default all")
+	ca := flags.String("ca", tlsx.WorkloadIn(setup.AgentDataDir).CAFile(), "`FILE` with the cluster's CAs, which verify a database's issued certificate")
 	asJSON := flags.Bool("json", false, "print JSON")
 	if err := flags.Parse(args); err != nil {
 		return usageError{err}
@@ -56,7 +59,7 @@ func probe(ctx context.Context, args []string, out io.Writer) error {
 		if *only != "" && p.Name != *only {
 			continue
 		}
-		r := allProbes()[p.Type](ctx, probes.Target{Resource: "probed", Address: *address, Spec: p, Vars: vars, Group: group})
+		r := allProbes()[p.Type](ctx, probes.Target{Resource: "probed", Address: *address, Spec: p, Vars: vars, Group: group, CAFile: *ca})
 		all = append(all, probeResult{p.Name, r.Verdict, forestall.Duration(r.Took.Round(100 * time.Microsecond)), r.Reason})
 		if r.Verdict != probes.Pass {
 			failed++

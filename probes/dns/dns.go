@@ -45,7 +45,7 @@ func work(ctx context.Context, t probes.Target) (probes.Answer, error) {
 	}
 	all := strings.Join(found, ", ")
 	return probes.Answer{
-		Reason: fmt.Sprintf("%s %s: %s", kind, name, probes.Line(all)),
+		Reason: fmt.Sprintf("%s %s: %s", kind, name, probes.Quote(all)),
 		Value:  probes.Values(map[string]string{"answer": all, "ttl": strconv.Itoa(int(ttl))}),
 	}, nil
 }

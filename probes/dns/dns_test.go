@@ -91,9 +91,9 @@ func TestProbeChecksReturnedRecords(t *testing.T) {
 		reason             string
 	}{
 		{"shop.test", "", "answer == 192.0.2.1, 192.0.2.2", time.Minute, probes.Pass, "192.0.2.1, 192.0.2.2"},
-		{"shop.test", "A", "answer == 192.0.2.1", time.Minute, probes.Fail, `answer is "192.0.2.1, 192.0.2.2"`},
+		{"shop.test", "A", "answer == 192.0.2.1", time.Minute, probes.Fail, `answer is ⟦192.0.2.1, 192.0.2.2⟧`},
 		{"shop.test", "A", "ttl <= 5", time.Minute, probes.Pass, ""},
-		{"shop.test", "A", "ttl < 5", time.Minute, probes.Fail, `ttl is "5"`},
+		{"shop.test", "A", "ttl < 5", time.Minute, probes.Fail, `ttl is ⟦5⟧`},
 		{"shop.test", "AAAA", "", time.Minute, probes.Fail, "no such record"},
 		{"none.test", "A", "", time.Minute, probes.Fail, "NXDOMAIN"},
 		{"many.test", "A", "answer contains 192.0.2.199", time.Minute, probes.Pass, ""},

@@ -51,8 +51,10 @@ func work(ctx context.Context, t probes.Target) (probes.Answer, error) {
 	cmd.Stdout, cmd.Stderr = &out, &errs
 	err = cmd.Run()
 	status, metrics := parseOutput(out.String())
-	if line := probes.Line(errs.String()); status == "" && line != "" { // only the status line is meant to be shown
-		status = forestall.QuoteOutput(line)
+	if status == "" {
+		status = probes.Quote(errs.String())
+	} else {
+		status = forestall.QuoteOutput(status)
 	}
 	a := probes.Answer{Reason: status, Value: metrics.value}
 	exit, ended := errors.AsType[*exec.ExitError](err)
@@ -108,7 +110,7 @@ func parseOutput(output string) (status string, metrics perfdata) {
 func (p perfdata) value(subject string) (string, error) {
 	v, ok := p[strings.TrimPrefix(subject, "perf:")]
 	if !ok {
-		return "", fmt.Errorf("not in the performance data (available labels: %s)", strings.Join(slices.Sorted(maps.Keys(p)), ", "))
+		return "", fmt.Errorf("not in the performance data (available labels: %s)", forestall.QuoteOutput(strings.Join(slices.Sorted(maps.Keys(p)), ", ")))
 	}
 	return v, nil
 }

@@ -21,11 +21,11 @@ func TestExitStatusFollowsNagiosConvention(t *testing.T) {
 		verdict probes.Verdict
 		reason  string
 	}{
-		"ok":            {"echo 'DISK OK - 3 GiB free|free=3;1;0'; echo more", probes.Pass, "DISK OK - 3 GiB free"},
-		"stderr":        {"echo deprecated >&2; echo 'DISK OK'", probes.Pass, "DISK OK"},
-		"warning":       {"echo 'nearly full'; exit 1", probes.Pass, "warning: nearly full"},
+		"ok":            {"echo 'DISK OK - 3 GiB free|free=3;1;0'; echo more", probes.Pass, "⟦DISK OK - 3 GiB free⟧"},
+		"stderr":        {"echo deprecated >&2; echo 'DISK OK'", probes.Pass, "⟦DISK OK⟧"},
+		"warning":       {"echo 'nearly full'; exit 1", probes.Pass, "warning: ⟦nearly full⟧"},
 		"critical":      {"echo 'full' >&2; exit 2", probes.Fail, "⟦full⟧"},
-		"unknown":       {"echo 'no such disk'; exit 3", probes.Inconclusive, "exit status 3: no such disk"},
+		"unknown":       {"echo 'no such disk'; exit 3", probes.Inconclusive, "exit status 3: ⟦no such disk⟧"},
 		"anything else": {"exit 77", probes.Inconclusive, "exit status 77: no output"},
 		"a signal":      {"kill -9 $$", probes.Inconclusive, "signal: killed: no output"},
 	} {
@@ -51,7 +51,7 @@ func TestVariablesAreExpandedWithoutShell(t *testing.T) {
 		Vars: map[string]string{"address": "$(touch /tmp/owned); h:1"},
 		Spec: forestall.ProbeSpec{Command: []string{"/bin/echo", "at ${address}"}, Timeout: forestall.Duration(10 * time.Second)},
 	})
-	if r.Verdict != probes.Pass || r.Reason != "at $(touch /tmp/owned); h:1" {
+	if r.Verdict != probes.Pass || r.Reason != "⟦at $(touch /tmp/owned); h:1⟧" {
 		t.Errorf("%+v", r)
 	}
 }
@@ -132,7 +132,7 @@ func TestDebianPluginsWorkUnchanged(t *testing.T) {
 		{"check_tcp -H ${host} -p 1", "took < 1h", probes.Fail, "refused"},
 		{"check_disk -w 1 -c 0 -p /", "perf:/ >= 0", probes.Pass, "DISK"},
 		{"check_disk -w 100% -c 100% -p /", "perf:/ >= 0", probes.Fail, "DISK CRITICAL"},
-		{"check_dummy 1 so-so", "took < 1h", probes.Pass, "warning: WARNING: so-so"},
+		{"check_dummy 1 so-so", "took < 1h", probes.Pass, "warning: ⟦WARNING: so-so⟧"},
 		{"check_dummy 3 who-knows", "took < 1h", probes.Inconclusive, "who-knows"},
 	} {
 		r := Probe(t.Context(), probes.Target{

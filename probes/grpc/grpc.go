@@ -60,10 +60,8 @@ func work(ctx context.Context, t probes.Target) (a probes.Answer, err error) {
 		return a, probes.Unclear(fmt.Errorf("%v; check the token in options.token_file", s.Code()))
 	case s.Code() == codes.NotFound:
 		return a, fmt.Errorf("the server has no service %q", service)
-	case s.Code() == codes.Unavailable, s.Code() == codes.DeadlineExceeded, s.Code() == codes.Canceled: // usually the library's own message
-		return a, probes.Failed(failureOf(s.Code()), fmt.Errorf("%v: %s", s.Code(), probes.Line(s.Message())))
 	case err != nil:
-		return a, probes.Failed(failureOf(s.Code()), fmt.Errorf("%v: %s", s.Code(), forestall.QuoteOutput(probes.Line(s.Message()))))
+		return a, probes.Failed(failureOf(s.Code()), fmt.Errorf("%v: %s", s.Code(), probes.Quote(s.Message())))
 	case r.GetStatus() != health.HealthCheckResponse_SERVING:
 		return a, fmt.Errorf("service %q is %s", service, r.GetStatus())
 	}

@@ -163,7 +163,7 @@ func request(ctx context.Context, address string, from sender, c forestall.HTTPC
 	case err != nil:
 		return a, "", fmt.Errorf("%s %s: status %d, but reading the body failed: %w", method, path, a.status, contextCause(ctx, err))
 	case !c.Accepts(a.status):
-		err := fmt.Errorf("%s %s: status %d instead of %s in %v: %s", method, path, a.status, c.Expected(), took, quoteBody(a.body))
+		err := fmt.Errorf("%s %s: status %d instead of %s in %v: %s", method, path, a.status, c.Expected(), took, probes.Quote(string(a.body)))
 		switch a.status {
 		case http.StatusRequestTimeout, http.StatusTooManyRequests, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
 			err = probes.Busy(err)
@@ -181,13 +181,6 @@ func request(ctx context.Context, address string, from sender, c forestall.HTTPC
 		return a, "", fmt.Errorf("%s %s: status %d in %v, but the body does not contain %q", method, path, a.status, took, c.Body)
 	}
 	return a, fmt.Sprintf("%s %s: status %d in %v", method, path, a.status, took), nil
-}
-
-func quoteBody(body []byte) string {
-	if line := probes.Line(string(body)); line != "" {
-		return forestall.QuoteOutput(line)
-	}
-	return ""
 }
 
 // exchange writes one request and reads its response. It avoids http.Transport, which starts
@@ -231,7 +224,7 @@ func (a response) value(subject string) (string, error) {
 	d := json.NewDecoder(bytes.NewReader(a.body))
 	d.UseNumber()
 	if err := d.Decode(&doc); err != nil {
-		return "", fmt.Errorf("the body is not valid JSON: %s", quoteBody(a.body))
+		return "", fmt.Errorf("the body is not valid JSON: %s", probes.Quote(string(a.body)))
 	}
 	v, ok := path.Select(doc)
 	if !ok {

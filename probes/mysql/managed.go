@@ -1,6 +1,7 @@
 package mysql
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -36,7 +37,19 @@ func probeManaged(ctx context.Context, t probes.Target) (a probes.Answer, err er
 	login := mysqllogin.Login{Address: t.Address, User: mysqllogin.User, Password: password, Dial: func(_ context.Context, network, address string) (net.Conn, error) {
 		return probes.Dial(ctx, network, address)
 	}}
+	if t.Group.MySQL.TLS == forestall.TLSIssued {
+		login.CAFile = cmp.Or(t.CAFile, os.DevNull)
+	}
 	a.Reason, err = checkRole(ctx, login)
+	if errors.Is(err, mysqllogin.ErrUnverified) && t.Own { // MariaDB gets its certificate only at a restart
+		login.ChallengeOnly = true
+		if reason, plainErr := checkRole(ctx, login); !errors.Is(plainErr, mysqllogin.ErrUnverified) {
+			a.Reason, err = reason, plainErr
+		}
+	}
+	if errors.Is(err, mysqllogin.ErrUnverified) {
+		return a, probes.Unclear(fmt.Errorf("%w; restart a MariaDB server after you set mysql.tls", err))
+	}
 	if code := mysqllogin.Code(err); code != 0 && !busy[code] && !slices.Contains(failing, code) { // the probe's account or table has changed
 		return a, probes.Unclear(err)
 	}

@@ -80,7 +80,7 @@ func work(ctx context.Context, t probes.Target) (a probes.Answer, err error) {
 		return a, probes.Unclear(err)
 	}
 	value, err := runQuery(ctx, connector, cmp.Or(t.Spec.Options["query"], "SELECT 1"))
-	a.Reason, a.Value = "query returned: "+probes.Line(value), probes.Values(map[string]string{"result": value})
+	a.Reason, a.Value = "query returned: "+probes.Quote(value), probes.Values(map[string]string{"result": value})
 	return a, classify(err)
 }
 

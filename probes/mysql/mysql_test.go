@@ -131,9 +131,9 @@ func TestProbeLogsInAndChecksQueryResult(t *testing.T) {
 		verdict                      probes.Verdict
 		reason                       string
 	}{
-		{address, "right", "", "result == 1", probes.Pass, "query returned: 1"},
-		{address, "right", "SELECT lag", "result < 10", probes.Pass, "query returned: 7"},
-		{address, "right", "SELECT lag", "result < 5", probes.Fail, `result is "7"`},
+		{address, "right", "", "result == 1", probes.Pass, "query returned: ⟦1⟧"},
+		{address, "right", "SELECT lag", "result < 10", probes.Pass, "query returned: ⟦7⟧"},
+		{address, "right", "SELECT lag", "result < 5", probes.Fail, `result is ⟦7⟧`},
 		{address, "right", "INSERT", "", probes.Pass, "query returned"},
 		{address, "right", "SELECT none", "", probes.Fail, "no row"},
 		{address, "right", "SELEC", "", probes.Fail, "1064"},

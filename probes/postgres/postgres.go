@@ -10,7 +10,6 @@ package postgres
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"os"
@@ -86,9 +85,11 @@ func (p *prober) probe(ctx context.Context, t probes.Target) probes.Result {
 // session logs in and checks the server.
 func (p *prober) session(ctx context.Context, t probes.Target) (string, error) {
 	g, timeout := t.Group.Postgres, cmp.Or(max(t.Spec.Timeout.D(), 0), time.Second)
-	c, err := p.opener.Open(ctx, pglogin.Login{
-		User: g.User, Database: "postgres", SSLMode: g.SSLMode, PasswordFile: g.PasswordFile, PasswordCommand: g.PasswordCommand,
-	}, t.Address, name, map[string]string{
+	login := pglogin.Login{User: g.User, Database: "postgres", SSLMode: g.SSLMode, PasswordFile: g.PasswordFile, PasswordCommand: g.PasswordCommand}
+	if g.TLS == forestall.TLSIssued {
+		login.SSLMode, login.CAFile = "verify-full", t.CAFile
+	}
+	c, err := p.opener.Open(ctx, login, t.Address, name, map[string]string{
 		// The server cancels the statement itself if the probe's cancel request is lost.
 		"statement_timeout": strconv.FormatInt(timeout.Milliseconds(), 10),
 		// Leave time for a commit without the probe's table.
@@ -119,14 +120,13 @@ const (
 // failureOf classifies an error by its SQLSTATE. Only errors that clients would get too are proof
 // of a failure.
 func failureOf(err error) forestall.ProbeFailure {
-	_, unverified := errors.AsType[*tls.CertificateVerificationError](err)
 	_, misconfigured := errors.AsType[*pgconn.ParseConfigError](err)
 	code := pglogin.Code(err)
 	if e, ok := errors.AsType[*pgconn.PgError](err); ok && pgerror.ConcernsFiles(code, e.File, e.Detail) {
 		return forestall.ProbeWrongResponse
 	}
 	switch class := code[:min(len(code), 2)]; {
-	case errors.Is(err, errUnclear), errors.Is(err, pglogin.ErrSecret), unverified, misconfigured:
+	case errors.Is(err, errUnclear), errors.Is(err, pglogin.ErrSecret), errors.Is(err, pglogin.ErrUnverified), misconfigured:
 		return forestall.ProbeInconclusive
 	case code == "", code == queryCanceled, class == "08":
 		return forestall.ProbeNoResponse

@@ -22,6 +22,7 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/internal/db/redislogin"
 	"github.com/forestall/forestall/internal/db/resp"
+	"github.com/forestall/forestall/internal/file/textfile"
 	"github.com/forestall/forestall/internal/net/netallow"
 	"github.com/forestall/forestall/probes"
 	"github.com/forestall/forestall/probes/internal/session"
@@ -71,7 +72,7 @@ func probe(ctx context.Context, t probes.Target, key string) probes.Result {
 // classify marks the errors that are no proof of a failure.
 func classify(err error) error {
 	switch kind := resp.Kind(err); {
-	case errors.Is(err, errUnclear), errors.Is(err, redislogin.ErrCertificate):
+	case errors.Is(err, errUnclear), errors.Is(err, redislogin.ErrCertificate), errors.Is(err, redislogin.ErrTLSPort):
 		return probes.Unclear(err)
 	case errors.Is(err, resp.ErrMaxClients), slices.Contains([]string{"BUSY", "LOADING", "NOREPLICAS", "MASTERDOWN"}, kind):
 		return probes.Busy(err)
@@ -82,12 +83,17 @@ func classify(err error) error {
 }
 
 func work(ctx context.Context, t probes.Target, key string) (string, error) {
-	b, err := os.ReadFile(t.Group.Redis.PasswordFile)
+	b, err := textfile.ReadBytes(t.Group.Redis.PasswordFile)
 	if err != nil {
 		return "", fmt.Errorf("cannot read redis.password_file, so %w: %w", errUnclear, err)
 	}
 	password := strings.TrimRight(string(b), "\r\n")
-	c, err := redislogin.Dial(ctx, t.Group.Redis.TLS, t.Address, user, password)
+	var c *resp.Conn
+	if t.Group.Redis.ReplicationTLS == forestall.TLSIssued && !t.Own {
+		c, err = redislogin.DialIssued(ctx, t.CAFile, t.Address, user, password)
+	} else {
+		c, err = redislogin.Dial(ctx, t.Group.Redis.TLS, t.Address, user, password)
+	}
 	if err != nil {
 		return "", err
 	}
@@ -102,7 +108,7 @@ func work(ctx context.Context, t probes.Target, key string) (string, error) {
 		}
 		return write(ctx, c, key)
 	}
-	return checkReplication(ctx, c, info, t.Group.Redis.TLS, password)
+	return checkReplication(ctx, c, info, t, password)
 }
 
 func replication(ctx context.Context, c *resp.Conn) (map[string]string, error) {
@@ -136,12 +142,12 @@ func write(ctx context.Context, c *resp.Conn, key string) (string, error) {
 
 // checkReplication checks that a replica reaches the offset that its primary had at the start
 // of the probe, or makes progress during the probe.
-func checkReplication(ctx context.Context, c *resp.Conn, info map[string]string, tls *forestall.RedisTLS, password string) (string, error) {
+func checkReplication(ctx context.Context, c *resp.Conn, info map[string]string, t probes.Target, password string) (string, error) {
 	if info["master_link_status"] != "up" {
 		return "", fmt.Errorf("the replication link is down (check the primary and the network): %w", errUnclear)
 	}
 	writer := net.JoinHostPort(info["master_host"], info["master_port"])
-	goal, err := primaryOffset(ctx, dialerOf(ctx, c, tls), writer, password)
+	goal, err := primaryOffset(ctx, dialerOf(ctx, c, t), writer, password)
 	if err != nil {
 		return "", fmt.Errorf("cannot read the offset of primary %s, so %w: %w", writer, errUnclear, err)
 	}
@@ -172,13 +178,18 @@ func checkReplication(ctx context.Context, c *resp.Conn, info map[string]string,
 type dialer = func(ctx context.Context, address, user, password string) (*resp.Conn, error)
 
 // dialerOf returns how to connect to the address from which a replica replicates.
-func dialerOf(ctx context.Context, replica *resp.Conn, files *forestall.RedisTLS) dialer {
+func dialerOf(ctx context.Context, replica *resp.Conn, t probes.Target) dialer {
 	reply, _ := replica.Do(ctx, "CONFIG", "GET", "tls-replication") // a build without TLS has no such setting
-	if pair, _ := reply.([]any); files == nil && slices.Contains(pair, any("yes")) {
-		return redislogin.DialUnverified // the replica verifies its source, and a server has no workload CAs
-	}
+	pair, _ := reply.([]any)
 	return func(ctx context.Context, address, user, password string) (*resp.Conn, error) {
-		return redislogin.Dial(ctx, files, address, user, password)
+		switch spec := t.Group.Redis; {
+		case spec.TLS == nil && slices.Contains(pair, any("yes")):
+			return redislogin.DialVerified(ctx, t.CAFile, address, user, password)
+		case spec.ReplicationTLS == forestall.TLSIssued: // the replica has yet to change ports
+			return redislogin.DialIssued(ctx, t.CAFile, address, user, password)
+		default:
+			return redislogin.Dial(ctx, spec.TLS, address, user, password)
+		}
 	}
 }
 

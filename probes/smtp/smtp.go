@@ -55,7 +55,7 @@ func work(ctx context.Context, t probes.Target) (a probes.Answer, err error) {
 // display.
 func stepError(step string, err error) error {
 	if reply, ok := errors.AsType[*textproto.Error](err); ok {
-		err = fmt.Errorf("%s: %d %s", step, reply.Code, probes.Line(reply.Msg))
+		err = fmt.Errorf("%s: %d %s", step, reply.Code, probes.Quote(reply.Msg))
 		switch reply.Code {
 		case 421, 450: // connection limits, rate limits and greylisting
 			return probes.Busy(err)

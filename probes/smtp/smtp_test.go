@@ -53,10 +53,10 @@ func TestProbeChecksRecipientWithoutSendingMail(t *testing.T) {
 		reason   string
 	}{
 		"accepts the recipient":     {"220 mail.test", nil, nil, probes.Pass, "accepts mail for root@mail.test"},
-		"is too busy":               {"421 try later", nil, nil, probes.Fail, "greeting: 421 try later"},
-		"has a full disk":           {"220 mail.test", map[string]string{"MAIL": "452 insufficient storage"}, nil, probes.Fail, "MAIL FROM: 452 insufficient storage"},
-		"rejects the recipient":     {"220 mail.test", map[string]string{"RCPT": "550 no such user\x1b"}, nil, probes.Fail, `RCPT TO: 550 no such user\x1b`},
-		"has no STARTTLS":           {"220 mail.test", map[string]string{"STARTTLS": "502 what?"}, map[string]string{"tls": "any"}, probes.Fail, "STARTTLS: 502 what?"},
+		"is too busy":               {"421 try later", nil, nil, probes.Fail, "greeting: 421 ⟦try later⟧"},
+		"has a full disk":           {"220 mail.test", map[string]string{"MAIL": "452 insufficient storage"}, nil, probes.Fail, "MAIL FROM: 452 ⟦insufficient storage⟧"},
+		"rejects the recipient":     {"220 mail.test", map[string]string{"RCPT": "550 no such user\x1b"}, nil, probes.Fail, `RCPT TO: 550 ⟦no such user\x1b⟧`},
+		"has no STARTTLS":           {"220 mail.test", map[string]string{"STARTTLS": "502 what?"}, map[string]string{"tls": "any"}, probes.Fail, "STARTTLS: 502 ⟦what?⟧"},
 		"is not a mail server":      {"HTTP/1.1 400 Bad Request", nil, nil, probes.Fail, "greeting"},
 		"sends an endless greeting": {"220-" + strings.Repeat("x", probes.MaxAnswer), nil, nil, probes.Fail, "exceeds 256 KiB"},
 	} {

@@ -70,7 +70,7 @@ func read(c *gosnmp.GoSNMP, oid string) (probes.Answer, error) {
 	if err = cmp.Or(getErr, err); err != nil {
 		return probes.Answer{}, fmt.Errorf("get %s: %w", oid, err)
 	}
-	return probes.Answer{Reason: oid + " is " + probes.Line(value), Value: probes.Values(map[string]string{"value": value})}, nil
+	return probes.Answer{Reason: oid + " is " + probes.Quote(value), Value: probes.Values(map[string]string{"value": value})}, nil
 }
 
 // text formats an SNMP value for display and for expectations.

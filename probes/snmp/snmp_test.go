@@ -77,8 +77,8 @@ func TestProbeChecksObjectValue(t *testing.T) {
 		verdict                probes.Verdict
 		reason                 string
 	}{
-		{uptime, "lab", "value == 4200", 3 * time.Second, probes.Pass, "is 4200"},
-		{uptime[1:], "lab", "value > 4200", 3 * time.Second, probes.Fail, `value is "4200"`},
+		{uptime, "lab", "value == 4200", 3 * time.Second, probes.Pass, "is ⟦4200⟧"},
+		{uptime[1:], "lab", "value > 4200", 3 * time.Second, probes.Fail, `value is ⟦4200⟧`},
 		{".1.3.6.1.2.1.1.5.0", "lab", "value == switch-1", 3 * time.Second, probes.Pass, "switch-1"},
 		{".1.3.6.1.2.1.1.6.0", "lab", "value == 1", 3 * time.Second, probes.Inconclusive, "no such object"},
 		{".1.3.6.1.2.1.1.7.0", "lab", "value == 1", 3 * time.Second, probes.Fail, "different object"},

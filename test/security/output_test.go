@@ -28,7 +28,7 @@ home: east
 process: {command: [{dir}/bin/web, guard, "${address}"], env_file: {dir}/secrets/env}
 metrics: {path: "/metrics?token=` + secret + `", requests: absent_total}
 probes:
-  - {name: with-token, type: http, http: {path: /}, options: {token_file: {dir}/secrets/token}}
+  - {name: with-token, type: http, http: {path: /}, options: {token_file: {dir}/secrets/token, allow_plaintext: true}}
 policy: {autonomy: recommend}
 `
 
@@ -52,7 +52,7 @@ func TestOnlyOperatorsReadAWorkloadsOutput(t *testing.T) {
 	l.apply(guarded)
 	l.until("postgres://app:"+secret, func() string { return l.cli("group", "describe", "leaky") })
 	l.until("GET /: status 200", func() string { return l.cli("group", "probes", "guarded") })
-	l.apply(strings.NewReplacer("path: /}, options: {token_file: {dir}/secrets/token}", `path: "/?token=`+secret+`"}`, "recommend", "observe").Replace(guarded))
+	l.apply(strings.NewReplacer("path: /}, options: {token_file: {dir}/secrets/token, allow_plaintext: true}", `path: "/?token=`+secret+`"}`, "recommend", "observe").Replace(guarded))
 	l.until("expected "+secret, func() string { return l.cli("group", "probes", "guarded") })
 	l.until("GroupDown", func() string { return l.cli("status") })
 

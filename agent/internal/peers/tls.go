@@ -3,6 +3,7 @@ package peers
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"fmt"
 
 	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/api/forestall"
@@ -14,16 +15,16 @@ const crossSiteName = "federation.forestall"
 
 func (cfg Config) federated() bool { return len(cfg.Assignment().Message().GetFederationCa()) > 0 }
 
-// bundle returns the CAs that may sign the certificates of a cluster's agents.
-func (cfg Config) bundle(cluster string) string {
-	if cluster != cfg.Keeper.Identity().Cluster {
-		return string(cfg.Assignment().Message().GetFederationCa())
-	}
+// verify accepts the agents of all datacenters. Their clusters may have the same name, so callers identify them by key.
+func (cfg Config) verify(id tlsx.Identity, leaf *x509.Certificate) error {
 	own, err := cfg.Keeper.TrustBundle()
 	if err != nil {
 		cfg.Log.Warn("cannot read the CA certificates", "err", err)
 	}
-	return own
+	if id.Role != tlsx.RoleAgent {
+		return fmt.Errorf("unexpected peer %s", id)
+	}
+	return tlsx.VerifyPeer(leaf, own+string(cfg.Assignment().Message().GetFederationCa()))
 }
 
 // serverTLS accepts the agents of this cluster, and those of federated ones.
@@ -34,7 +35,7 @@ func (cfg Config) serverTLS() *tls.Config {
 		if hello.ServerName != crossSiteName {
 			return local(hello)
 		}
-		return tlsx.FederationConfig(cfg.Keeper.Certificate, cfg.bundle, func(id tlsx.Identity, _ *x509.Certificate) bool { return id.Role == tlsx.RoleAgent }, "h2"), nil
+		return tlsx.FederationConfig(cfg.Keeper.Certificate, cfg.verify, "h2"), nil
 	}
 	return c
 }
@@ -43,8 +44,11 @@ func (cfg Config) clientTLS(m lease.Member) *tls.Config {
 	if !cfg.federated() || m.Key == "" {
 		return cfg.Keeper.AgentConfig(string(m.Node), m.Key, "h2")
 	}
-	c := tlsx.FederationConfig(cfg.Keeper.Certificate, cfg.bundle, func(id tlsx.Identity, leaf *x509.Certificate) bool {
-		return id.Role == tlsx.RoleAgent && id.Name == string(m.Node) && tlsx.KeyID(leaf) == m.Key
+	c := tlsx.FederationConfig(cfg.Keeper.Certificate, func(id tlsx.Identity, leaf *x509.Certificate) error {
+		if id.Name != string(m.Node) || tlsx.KeyID(leaf) != m.Key {
+			return fmt.Errorf("unexpected peer %s", id)
+		}
+		return cfg.verify(id, leaf)
 	}, "h2")
 	c.ServerName = crossSiteName
 	return c

@@ -65,7 +65,7 @@ func (pr *Prober) noteExpiry(j job, last *expiry.Handshake, result *probes.Resul
 // with TLS, unless another probe does. A database's own probe always does.
 func backendProbe(as assignment.Assigned) (_ forestall.ProbeSpec, needed bool) {
 	l := as.Spec.Listen
-	if !as.Own || l == nil || l.BackendTLS == "" || l.BackendTLS == forestall.BackendTLSDisable || l.Protocol == forestall.ProtocolPostgres {
+	if !as.Own || l == nil || as.Spec.RoutesToRedisTLS() || l.BackendTLS == "" || l.BackendTLS == forestall.BackendTLSDisable || l.Protocol == forestall.ProtocolPostgres {
 		return forestall.ProbeSpec{}, false
 	}
 	others := slices.Concat(probes.Select(as.Spec, as.Resource, true), probes.Select(as.Spec, as.Resource, false))

@@ -4,6 +4,7 @@ package prober
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -37,7 +38,9 @@ const maxConcurrent = 256
 type Config struct {
 	Address string // the node's host name or IP address
 	Cluster string
-	Probes  map[string]probes.Probe // by type
+	// CAFile has the CAs that verify the certificates of databases.
+	CAFile string
+	Probes map[string]probes.Probe // by type
 	// Resolve, if set, replaces the references to generated secrets in a spec with paths.
 	Resolve func(forestall.GroupSpec) forestall.GroupSpec
 	// Permit returns an error if the node forbids a probe.
@@ -99,13 +102,15 @@ type job struct {
 
 	// CrossSite is the resource's environment if its group is cross-site.
 	CrossSite forestall.EnvironmentID
+	// Datacenter is this node's, if the assignment names it.
+	Datacenter string
 
 	encoded []byte // Spec as received, which determines Probe
 }
 
 // same compares two probes that have the same resource and name.
 func (p job) same(o job) bool {
-	return p.Address == o.Address && p.Own == o.Own && p.CrossSite == o.CrossSite && bytes.Equal(p.encoded, o.encoded)
+	return p.Address == o.Address && p.Own == o.Own && p.CrossSite == o.CrossSite && p.Datacenter == o.Datacenter && bytes.Equal(p.encoded, o.encoded)
 }
 
 // jobsOf returns the probes that an assignment gives to this node, by resource and probe name.
@@ -120,7 +125,10 @@ func jobsOf(a *assignment.Assignment) map[string]job {
 			if len(out) >= maxProbes && !as.Own { // substituting for lost nodes must not displace the node's own probes
 				continue
 			}
-			out[string(r.ID)+" "+p.Name] = job{Resource: r.ID, Group: r.Group, Address: r.Address, Probe: p, Spec: as.Spec, Own: as.Own, encoded: as.EncodedSpec(), CrossSite: a.CrossSiteEnvironment(r)}
+			out[string(r.ID)+" "+p.Name] = job{
+				Resource: r.ID, Group: r.Group, Address: r.Address, Probe: p, Spec: as.Spec, Own: as.Own, encoded: as.EncodedSpec(),
+				CrossSite: a.CrossSiteEnvironment(r), Datacenter: a.Message().GetDatacenter(),
+			}
 		}
 	}
 	return out
@@ -137,7 +145,7 @@ func (pr *Prober) probe(ctx context.Context, p job) {
 	ctx, observer := pr.observe(ctx, p)
 	defer pr.observed.Delete(observer)
 	check := paced(ctx, p, pr.implementation(p))
-	remote := pr.isRemote(p.CrossSite)
+	remote := pr.isRemote(p)
 	if remote {
 		p.Probe.Timeout += wanProbeAllowance
 	}
@@ -152,7 +160,7 @@ func (pr *Prober) probe(ctx context.Context, p job) {
 	}
 	vars := forestall.ProbeVariables()
 	vars["address"], vars["host"], vars["port"], vars["group"], vars["resource"] = p.Address, host, port, string(p.Group), string(p.Resource)
-	target := probes.Target{Resource: p.Resource, Address: p.Address, Spec: p.Probe, Vars: vars, Group: p.Spec}
+	target := probes.Target{Resource: p.Resource, Address: p.Address, Spec: p.Probe, Vars: vars, Group: p.Spec, CAFile: pr.cfg.CAFile, Own: p.Own}
 	defer pr.certExpiry.DeleteLabelValues(string(p.Group), string(p.Resource), p.Probe.Name)
 	var guard overrunGuard
 	inconclusive, passed := false, false
@@ -244,8 +252,8 @@ func splitAddress(address string) (host, port string) {
 // probe needs about ten round trips to connect, log in and commit.
 const wanProbeAllowance = forestall.Duration(time.Second)
 
-func (pr *Prober) isRemote(e forestall.EnvironmentID) bool {
-	return e != "" && !strings.HasPrefix(string(e), pr.cfg.Cluster+".")
+func (pr *Prober) isRemote(p job) bool {
+	return p.CrossSite != "" && !strings.HasPrefix(string(p.CrossSite), cmp.Or(p.Datacenter, pr.cfg.Cluster)+".")
 }
 
 // verdictOnly keeps only a probe's pass or fail evidence. It drops the latency forecast,

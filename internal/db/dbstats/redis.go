@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"reflect"
 	"strconv"
 	"strings"
@@ -14,6 +13,7 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/internal/db/redislogin"
 	"github.com/forestall/forestall/internal/db/resp"
+	"github.com/forestall/forestall/internal/file/textfile"
 )
 
 const (
@@ -86,7 +86,7 @@ func (r *redis) noteRejections(now time.Time) {
 
 func (r *redis) read(ctx context.Context) (map[string]string, error) {
 	if r.conn == nil {
-		file, err := os.ReadFile(r.passwordFile)
+		file, err := textfile.ReadBytes(r.passwordFile)
 		if err != nil {
 			return nil, fmt.Errorf("read redis.password_file: %w", err)
 		}

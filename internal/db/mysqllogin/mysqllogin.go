@@ -7,6 +7,7 @@ package mysqllogin
 
 import (
 	"context"
+	"crypto/rsa"
 	"crypto/tls"
 	"crypto/x509"
 	"database/sql"
@@ -14,10 +15,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/big"
 	"net"
 	"os"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/go-sql-driver/mysql"
 
@@ -74,6 +77,8 @@ type Login struct {
 	User, Password string
 	// CAFile, if set, makes TLS mandatory over TCP, and verifies the server's certificate and address.
 	CAFile string
+	// ChallengeOnly uses no TLS, and fails instead of sending the password itself, even encrypted with the server's key.
+	ChallengeOnly bool
 	// Dial, if set, replaces net.Dialer.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 }
@@ -88,12 +93,20 @@ type connection interface {
 	driver.Validator
 }
 
+// unusableKey names an RSA key with which encryption fails. Without a key, the library would ask the server for one.
+var unusableKey = sync.OnceValue(func() string {
+	mysql.RegisterServerPubKey("unusable", &rsa.PublicKey{N: big.NewInt(1), E: 3})
+	return "unusable"
+})
+
 // Open logs in. The session does not depend on the server's defaults for sql_mode, autocommit and similar variables.
 func Open(ctx context.Context, l Login) (*Conn, error) {
 	cfg := mysql.NewConfig()
 	cfg.User, cfg.Passwd, cfg.Addr, cfg.DialFunc = l.User, l.Password, l.Address, l.Dial
 	cfg.Net, cfg.InterpolateParams, cfg.Logger = "unix", true, &mysql.NopLogger{}
-	if !strings.HasPrefix(l.Address, "/") {
+	if l.ChallengeOnly {
+		cfg.Net, cfg.ServerPubKey = "tcp", unusableKey()
+	} else if !strings.HasPrefix(l.Address, "/") {
 		cfg.Net, cfg.AllowFallbackToPlaintext = "tcp", true
 		cfg.TLS = &tls.Config{InsecureSkipVerify: true, VerifyConnection: expiry.ObserverOf(ctx).Accept}
 		if l.CAFile != "" {
@@ -102,6 +115,7 @@ func Open(ctx context.Context, l Login) (*Conn, error) {
 				return nil, fmt.Errorf("%w: %w", ErrUnverified, err)
 			}
 			cfg.AllowFallbackToPlaintext, cfg.TLS = false, &tls.Config{RootCAs: x509.NewCertPool()} // the library sets ServerName
+			cfg.TLS.VerifyConnection = expiry.ObserverOf(ctx).Accept
 			cfg.TLS.RootCAs.AppendCertsFromPEM(bundle)
 		}
 	}
@@ -110,7 +124,8 @@ func Open(ctx context.Context, l Login) (*Conn, error) {
 		return nil, err
 	}
 	raw, err := connector.Connect(ctx)
-	if errors.Is(err, mysql.ErrNoTLS) || errors.As(err, new(*tls.CertificateVerificationError)) {
+	needsKey := l.ChallengeOnly && err != nil && strings.Contains(err.Error(), "crypto/rsa")
+	if needsKey || errors.Is(err, mysql.ErrNoTLS) || errors.As(err, new(*tls.CertificateVerificationError)) {
 		err = fmt.Errorf("%w: %w", ErrUnverified, err)
 	}
 	if err != nil {

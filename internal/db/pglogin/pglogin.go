@@ -13,7 +13,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"os"
 	"strconv"
 	"strings"
 	"sync"
@@ -23,6 +22,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"golang.org/x/sync/singleflight"
 
+	"github.com/forestall/forestall/internal/file/textfile"
 	"github.com/forestall/forestall/internal/host/command"
 	"github.com/forestall/forestall/internal/net/expiry"
 )
@@ -35,10 +35,14 @@ type Login struct {
 	PasswordCommand []string      // prints the password; program and arguments, run without a shell
 	Timeout         time.Duration // connect timeout per address, in whole seconds; default 5s
 	CAFile          string        // CAs for sslmode verify-ca and verify-full; default: those of libpq
+	External        bool          // Forestall may not manage the server's access rules
 }
 
 // ErrSecret means that the password could not be read, so no connection was attempted.
 var ErrSecret = errors.New("the password is unavailable")
+
+// ErrUnverified means that a server has not proved its identity, so it did not get the password.
+var ErrUnverified = errors.New("the password was withheld")
 
 // passwordCacheTTL is how long the output of a password command is cached. Probes connect every
 // second, which would overload a secret store. A password file is read every time.
@@ -87,7 +91,16 @@ func (o *Opener) Open(ctx context.Context, l Login, address, name string, settin
 	if Refused(err) {
 		o.forget(l)
 	}
+	if isUnverified(err) {
+		err = fmt.Errorf("%w: %w", ErrUnverified, err)
+	}
 	return c, err
+}
+
+// isUnverified reports whether pgx has ended a login to protect the password. Two of its errors have no type.
+func isUnverified(err error) bool {
+	_, untrusted := errors.AsType[*tls.CertificateVerificationError](err)
+	return untrusted || err != nil && (strings.Contains(err.Error(), "require_auth check failed") || strings.Contains(err.Error(), "server refused TLS"))
 }
 
 // Config returns a connection configuration for the application name. The caller sets
@@ -102,7 +115,7 @@ func (l Login) Config(name string) (*pgx.ConnConfig, error) {
 	if err != nil {
 		return nil, fmt.Errorf("connection settings: %w", err)
 	}
-	cfg.Password = ""
+	cfg.Password, cfg.RequireAuth = "", l.methods()
 	cfg.RuntimeParams = map[string]string{
 		"application_name": name,
 		// pgx requires it for simple queries. The default is the encoding of the database.
@@ -115,6 +128,18 @@ func (l Login) Config(name string) (*pgx.ConnConfig, error) {
 		cfg.TLSConfig, cfg.Fallbacks, cfg.DialFunc = nil, nil, preferTLS(cfg.DialFunc)
 	}
 	return cfg, nil
+}
+
+// methods returns libpq's require_auth. SCRAM never reveals the password. A server outside the group may need another
+// method, but gets the password itself only if the spec requires TLS.
+func (l Login) methods() string {
+	switch {
+	case !l.External:
+		return "scram-sha-256,none"
+	case l.SSLMode == "require" || strings.HasPrefix(l.SSLMode, "verify"):
+		return ""
+	}
+	return "!password"
 }
 
 // preferTLS requests TLS, and continues on the same connection without it if the server
@@ -176,7 +201,7 @@ func quoted(s string) string {
 func (o *Opener) Password(ctx context.Context, l Login) (string, error) {
 	switch {
 	case l.PasswordFile != "":
-		b, err := os.ReadFile(l.PasswordFile)
+		b, err := textfile.ReadBytes(l.PasswordFile)
 		if err != nil {
 			return "", fmt.Errorf("%w: read password_file for role %s: %w", ErrSecret, l.User, err)
 		}

@@ -56,11 +56,6 @@ func DialLocal(ctx context.Context, files *forestall.RedisTLS, address, user, pa
 	return c, err
 }
 
-// DialUnverified is like Dial, for the TLS port of a server that also accepts unencrypted logins.
-func DialUnverified(ctx context.Context, address, user, password string) (*resp.Conn, error) {
-	return dialTLS(ctx, new(forestall.RedisTLS), address, user, password, nil)
-}
-
 func dialTLS(ctx context.Context, files *forestall.RedisTLS, address, user, password string, check func(tls.ConnectionState) error) (*resp.Conn, error) {
 	requested := false
 	dialer := tls.Dialer{Config: &tls.Config{
