@@ -82,6 +82,9 @@ func (a *Authenticator) grantEnded(c rpc.Caller) bool {
 func (a *Authenticator) CreateAPIToken(ctx context.Context, w rpc.Write, name string, access rpc.Access, ttl time.Duration) (forestall.JoinToken, string, error) {
 	t, secret := newGrant(forestall.TokenAPI, name, w.Caller.Name, forestall.Grant{Access: string(access)}, ttl)
 	t.Grant.Name, t.Scope = t.ID, w.Scope
+	if parent, _ := a.Raft.State().Token(w.Caller.Name); parent.Role == forestall.TokenAPI {
+		t.CreatedBy = parent.AsCreator()
+	}
 	_, err := a.Raft.Change(ctx, w, fsm.PutToken{Token: t})
 	return t, secret, err
 }

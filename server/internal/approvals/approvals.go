@@ -130,7 +130,8 @@ func (s *Store) UseApproval(ctx context.Context, c rpc.Caller, call rpc.Approval
 	a = approval{Approval: call}
 	a.ID, a.Requester, a.Created, record.Expires = raftlog.RandomID(5), c.Name, now, now.Add(requestTTL)
 	if t, ok := state.Token(c.Token); ok && isAPIToken(c) {
-		a.Owner = t.CreatedBy
+		creators := t.Creators()
+		a.Owner = creators[len(creators)-1]
 	}
 	return a.Approval, s.Raft.PutSecurity(ctx, w, record, a, eventApprovalRequested, fmt.Sprintf("request %s by %s needs approval: %s", a.ID, c.Name, a))
 }

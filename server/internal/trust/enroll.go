@@ -47,12 +47,6 @@ func (e *Enrollment) CreateToken(ctx context.Context, w rpc.Write, role, name st
 	return j, t.String(), nil
 }
 
-// RevokeToken deletes a token.
-func (e *Enrollment) RevokeToken(ctx context.Context, w rpc.Write, id string) error {
-	_, err := e.Raft.Change(ctx, w, fsm.DeleteToken{ID: id})
-	return err
-}
-
 // Enroll exchanges a join token for a certificate. Any server can sign it. The token
 // is consumed through Raft, so it can be used only once across the cluster.
 func (e *Enrollment) Enroll(ctx context.Context, from string, req *forestallpb.EnrollRequest) (*forestallpb.EnrollResponse, error) {

@@ -49,7 +49,7 @@ function Revoke({ id }: { id: string }) {
   const revoke = useMutation({ mutationFn: () => call(api.DELETE("/v1/tokens/{id}", { params: { path: { id } } })) });
   return (
     <Stack>
-      <Text>This credential stops working at once.</Text>
+      <Text>This credential stops working at once. So do the API tokens and unused join tokens that it created.</Text>
       {revoke.error && <Notice tone="bad">{revoke.error.message}</Notice>}
       <Button loading={revoke.isPending} onClick={() => revoke.mutate()}>
         Revoke

@@ -154,6 +154,9 @@ func (m *member) check(ctx context.Context, o options) error {
 		return err
 	}
 	return m.env.WithTimeout(ctx, func(ctx context.Context) error {
+		if err := m.checkTokens(ctx); err != nil && !o.lost && !o.release && !m.isLastServer() {
+			return err
+		}
 		switch {
 		case o.release:
 			return m.checkAgents(ctx, func(string) bool { return true })
@@ -308,11 +311,27 @@ func (m *member) revokeLogin(ctx context.Context, _ options) error {
 		if name == "" {
 			return err
 		}
-		if _, err = m.c.RevokeToken(ctx, &forestallpb.RevokeTokenRequest{Id: name, RequestId: rand.Text()}); err == nil {
+		r, err := m.c.RevokeToken(ctx, &forestallpb.RevokeTokenRequest{Id: name, RequestId: rand.Text()})
+		if err == nil {
 			m.did("revoked the login %s", name)
+		}
+		if ids := r.GetDependents(); len(ids) > 0 {
+			m.warn("the tokens that this login had created were revoked too: %s", strings.Join(ids, ", "))
 		}
 		return err
 	})
+}
+
+// checkTokens refuses while API tokens would end with the host's login.
+func (m *member) checkTokens(ctx context.Context) error {
+	list, err := m.c.ListTokens(ctx, &forestallpb.ListTokensRequest{})
+	if name := loginOf(list.GetTokens(), m.Host); name != "" {
+		if ids := query.APITokensOf(list.GetTokens(), name); len(ids) > 0 {
+			return cli.WithHint(cli.Refusal("these API tokens would end with the login "+name+", which created them: "+strings.Join(ids, ", ")),
+				"give their clients new ones from another login, then run forestall token revoke for each")
+		}
+	}
+	return err
 }
 
 // loginOf returns the name of the login that forestall join has created for a host, or "" if none is valid.

@@ -18,6 +18,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
+	"github.com/forestall/forestall/cmd/forestall/internal/query"
 )
 
 // TokenCommand returns the "forestall token" command.
@@ -73,11 +74,23 @@ func TokenCommand(env *cli.Env) *cobra.Command {
 			})
 		},
 	}
-	return cli.Parent("token", "Manage join tokens, API tokens and browser sessions", "  forestall token create --environment west", create, createAPITokenCommand(env), list,
-		cli.RemovalCommand(env, "revoke", "token", "Revoke a token, and the access of the user who logged in with it", "7f3a", nil, func(ctx context.Context, c *client.Client, id, _ string) error {
-			_, err := c.RevokeToken(ctx, &forestallpb.RevokeTokenRequest{Id: id, RequestId: rand.Text()})
-			return err
-		}))
+	return cli.Parent("token", "Manage join tokens, API tokens and browser sessions", "  forestall token create --environment west", create, createAPITokenCommand(env), list, revokeCommand(env))
+}
+
+func revokeCommand(env *cli.Env) *cobra.Command {
+	consequences := func(ctx context.Context, c *client.Client, id string) (string, error) {
+		r, err := c.ListTokens(ctx, &forestallpb.ListTokensRequest{})
+		ids := query.APITokensOf(r.GetTokens(), id)
+		return format.If(len(ids) > 0, " and the API tokens that it created ("+strings.Join(ids, ", ")+")"), err
+	}
+	const short = "Revoke a token, the access of the user who logged in with it, and the API tokens that this user created"
+	return cli.RemovalCommand(env, "revoke", "token", short, "7f3a", consequences, func(ctx context.Context, c *client.Client, id, _ string) error {
+		r, err := c.RevokeToken(ctx, &forestallpb.RevokeTokenRequest{Id: id, RequestId: rand.Text()})
+		for _, dependent := range r.GetDependents() {
+			fmt.Fprintf(env.Err, "token %s: revoked, because %s created it\n", dependent, id)
+		}
+		return err
+	})
 }
 
 func createAPITokenCommand(env *cli.Env) *cobra.Command {
