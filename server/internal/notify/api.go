@@ -85,16 +85,22 @@ func (s *Service) AddReceiver(ctx context.Context, w rpc.Write, r *forestallpb.A
 	case w.ValidateOnly:
 		return &forestallpb.AddReceiverResponse{Changed: true, Receiver: &forestallpb.Receiver{Name: name, Kind: target.Kind, Destination: target.Destination()}}, nil
 	}
-	failure := s.sendTest(ctx, w, name, target)
+	value := stored{Target: target, CreatedBy: w.Caller.Name, CreatedAt: time.Now().UTC(), RequiresTLS: true}
+	if old, err := s.open(state, name); err == nil { // it may have open incidents
+		value.Origin, value.OriginSince = old.Origin, old.OriginSince
+	} else {
+		s.identify(&value)
+		value.OriginSince = time.Time{}
+	}
+	failure := s.sendTest(ctx, w, name, value)
 	if failure != nil && !r.GetForce() {
 		return nil, fmt.Errorf("%w: the receiver was not added, because the test from server %s failed: %s; correct that, or add it anyway with --force", forestall.ErrRefused, s.ID, failure)
 	}
-	value := stored{Target: target, CreatedBy: w.Caller.Name, CreatedAt: time.Now().UTC()}
 	message := fmt.Sprintf("receiver %s (%s, %s) added by %s", name, target.Kind, target.Destination(), w.Caller.Name)
 	if err := s.Sealed.Put(ctx, w, state.SecurityRecord(receiverPrefix+name), value, eventAdded, message); err != nil {
 		return nil, err
 	}
-	err = s.updateProgress(ctx, name, func(p *progress) { p.noteAttempt(s.ID, failure) })
+	err = s.updateProgress(ctx, name, func(p *progress) { p.Unprotected = false; p.noteAttempt(s.ID, failure) })
 	return &forestallpb.AddReceiverResponse{Receiver: s.describe(s.Raft.State(), name), Changed: true}, err
 }
 
@@ -122,8 +128,8 @@ func (s *Service) nameFor(state fsm.State, wanted string, target receiver.Target
 	return name, false, nil
 }
 
-func (s *Service) sendTest(ctx context.Context, w rpc.Write, name string, t receiver.Target) *receiver.Failure {
-	return s.Send(ctx, t, receiver.Message{Cluster: s.Raft.State().ClusterID(), Test: &receiver.Test{Receiver: name, By: w.Caller.Name, At: time.Now().UTC()}})
+func (s *Service) sendTest(ctx context.Context, w rpc.Write, name string, r stored) *receiver.Failure {
+	return s.send(ctx, name, r, receiver.Message{Test: &receiver.Test{Receiver: name, By: w.Caller.Name, At: time.Now().UTC()}})
 }
 
 // TestReceiver implements rpc.NotificationBackend.
@@ -136,7 +142,7 @@ func (s *Service) TestReceiver(ctx context.Context, w rpc.Write, name string) (*
 	if err != nil {
 		return nil, err
 	}
-	failure := s.sendTest(ctx, w, name, r.Target)
+	failure := s.sendTest(ctx, w, name, r)
 	if err := s.updateProgress(ctx, name, func(p *progress) { p.noteAttempt(s.ID, failure) }); err != nil {
 		return nil, err
 	}

@@ -252,7 +252,7 @@ func (p page) opensIncident() bool { return len(p.closings()) > 0 }
 func (p page) closings() (entries []entry) {
 	for _, e := range p.entries {
 		if e.Notice != nil && receiver.OpensIncident(*e.Notice) {
-			entries = append(entries, entry{Message: receiver.Message{Closes: e.Notice.ID}})
+			entries = append(entries, entry{Message: receiver.Message{Closes: e.Notice.ID, Opened: e.Notice.At}})
 		}
 	}
 	return entries

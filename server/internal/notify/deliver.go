@@ -27,7 +27,8 @@ func (s *Service) Run(ctx context.Context) {
 	defer running.Wait()
 	var served sync.Map
 	c := &collector{Service: s, since: time.Now()}
-	for failed := false; ctx.Err() == nil; backoff.Sleep(ctx, pollEvery) {
+	for failed, identified := false, false; ctx.Err() == nil; backoff.Sleep(ctx, pollEvery) {
+		identified = identified || s.identifyAll(ctx)
 		err := c.pass(ctx)
 		if err != nil && !failed && ctx.Err() == nil {
 			s.Log.Warn("failed to queue notices and alerts; retrying", "err", err)
@@ -68,10 +69,10 @@ func (s *Service) serve(ctx context.Context, name string) {
 		if s.Raft.Confirm(ctx) != nil { // another leader may be sending the same entry
 			return
 		}
-		if e.Cluster = state.ClusterID(); err != nil {
+		if err != nil {
 			last = &receiver.Failure{Reason: err.Error()}
 		} else {
-			last = s.Send(ctx, r.Target, e.Message)
+			last = s.send(ctx, name, r, e.Message)
 		}
 		if last != nil && ctx.Err() != nil {
 			return

@@ -65,6 +65,12 @@ type stored struct {
 	receiver.Target
 	CreatedBy string    `json:"created_by"`
 	CreatedAt time.Time `json:"created_at"`
+	// Origin is random, and is that of the messages about subjects that began after OriginSince. Earlier ones keep
+	// their IDs, so that their incidents are resolved.
+	Origin      string    `json:"origin,omitempty"`
+	OriginSince time.Time `json:"origin_since,omitzero"`
+	// RequiresTLS is false for a receiver from before 0.6.0, until its mail server has been verified once.
+	RequiresTLS bool `json:"requires_tls,omitempty"`
 }
 
 func receiverNames(s fsm.State) (names []string) {
@@ -100,6 +106,8 @@ type progress struct {
 	Server       forestall.ServerID `json:"server,omitempty"`
 	Error        string             `json:"error,omitempty"`
 	FailingSince time.Time          `json:"failing_since,omitzero"`
+	// Unprotected is true if the last mail could be sent only without verified TLS.
+	Unprotected bool `json:"unprotected,omitempty"`
 }
 
 func progressOf(s fsm.State, name string) (p progress) {
@@ -159,11 +167,16 @@ func Health(s fsm.State) (receivers int, failing []string) {
 	return len(names), failing
 }
 
-// Alerts returns an alert for each receiver that keeps failing.
+// Alerts returns an alert for each receiver that keeps failing, or that gets unprotected mail.
 func Alerts(s fsm.State, now time.Time) (alerts []forestall.Alert) {
 	for _, name := range receiverNames(s) {
-		if p := progressOf(s, name); p.Error != "" && now.Sub(p.FailingSince) >= failingAfter {
+		p := progressOf(s, name)
+		if p.Error != "" && now.Sub(p.FailingSince) >= failingAfter {
 			alerts = append(alerts, forestall.Alert{Name: "ReceiverFailing", Subject: name, Severity: "warning", Summary: p.problem(name)})
+		}
+		if p.Unprotected {
+			alerts = append(alerts, forestall.InsecureDefault("receiver "+name, fmt.Sprintf("receiver %s gets mail without verified TLS; give its server a "+
+				"trusted certificate and run forestall notify test %[1]s, or add it again with --name %[1]s and either --ca-file or &tls=optional", name)))
 		}
 	}
 	return alerts

@@ -17,9 +17,9 @@ import (
 
 // mailOptions holds the query of an smtp:// or smtps:// URL.
 type mailOptions struct {
-	to         []string
-	from       string
-	requireTLS bool
+	to   []string
+	from string
+	tls  string // required, optional or ""
 }
 
 func parseMail(u *url.URL) (o mailOptions, _ error) {
@@ -30,10 +30,10 @@ func parseMail(u *url.URL) (o mailOptions, _ error) {
 	for key, values := range query {
 		list, err := netmail.ParseAddressList(strings.Join(values, ","))
 		switch {
-		case key == "tls" && len(values) == 1 && values[0] == "required":
-			o.requireTLS = true
+		case key == "tls" && len(values) == 1 && (values[0] == "required" || values[0] == "optional"):
+			o.tls = values[0]
 		case key != "to" && key != "from":
-			return o, invalid("url", "use only the parameters to, from and tls=required")
+			return o, invalid("url", "use only the parameters to, from, and tls=required or tls=optional")
 		case err != nil, len(list) == 0, key == "from" && len(list) > 1:
 			return o, invalid("url", "set %s to a mail address, such as ops@example.com", key)
 		case key == "from":
@@ -67,9 +67,24 @@ func (t *Target) normalizeMail(u *url.URL) error {
 	case user != "" && t.Secret == "":
 		return invalid("secret", "give the user's password")
 	}
-	_, err := parseMail(u)
+	o, err := parseMail(u)
+	if err == nil && o.tls == "optional" && (u.Scheme == "smtps" || t.Secret != "" || t.CA != "") {
+		return invalid("url", "remove tls=optional; smtps, a login and a CA all need verified TLS")
+	}
 	return err
 }
+
+// WithOptionalTLS returns t as releases before 0.6.0 used it, and whether that is less safe.
+func (t Target) WithOptionalTLS() (Target, bool) {
+	u, err := url.Parse(t.URL)
+	if err != nil || u.Scheme != "smtp" || t.Secret != "" || t.CA != "" || isLoopback(u.Hostname()) || u.Query().Has("tls") {
+		return t, false
+	}
+	t.URL += "&tls=optional"
+	return t, true
+}
+
+func isLoopback(host string) bool { return host == "localhost" || net.ParseIP(host).IsLoopback() }
 
 func composeMail(o mailOptions, m Message) (*mail.Msg, error) {
 	t, msg := m.text(), mail.NewMsg(mail.WithNoDefaultUserAgent())
@@ -105,8 +120,8 @@ func sendMail(ctx context.Context, t Target, u *url.URL, m Message) error {
 	return &Failure{Reason: "only some recipients got the mail: " + failures[0].Error(), Rejected: true}
 }
 
-// deliverMail logs in only over TLS with a verified certificate. Without a login, a CA or tls=required it uses
-// STARTTLS if the server offers it, and accepts any certificate: the alternative would be plain text (RFC 7435).
+// deliverMail requires TLS with a verified certificate. With tls=optional, which is the default on loopback without a
+// login or a CA, it uses STARTTLS if the server offers it, and accepts any certificate (RFC 7435).
 func deliverMail(ctx context.Context, t Target, u *url.URL, o mailOptions, m Message) error {
 	msg, err := composeMail(o, m)
 	if err != nil {
@@ -123,7 +138,7 @@ func deliverMail(ctx context.Context, t Target, u *url.URL, o mailOptions, m Mes
 	switch {
 	case u.Scheme == "smtps": // with TLSOpportunistic, the library finds that the connection is already encrypted
 		conn = tls.Client(raw, config)
-	case o.requireTLS || t.Secret != "" || t.CA != "":
+	case o.tls == "required" || t.Secret != "" || t.CA != "" || o.tls == "" && !isLoopback(u.Hostname()):
 		policy = mail.TLSMandatory
 	default:
 		config.InsecureSkipVerify = true
@@ -144,6 +159,13 @@ func deliverMail(ctx context.Context, t Target, u *url.URL, o mailOptions, m Mes
 	}
 	if refusal, ok := errors.AsType[*mail.SendError](err); ok && refusal.Reason == mail.ErrSMTPDataClose && refusal.ErrorCode() >= 500 {
 		return &Failure{Reason: err.Error(), Rejected: true}
+	}
+	if _, untrusted := errors.AsType[*tls.CertificateVerificationError](err); untrusted || strings.Contains(err.Error(), "does not support STARTTLS") {
+		remedy := "; give the server a trusted certificate, or pass its CA with --ca-file"
+		if u.Scheme == "smtp" && t.Secret == "" {
+			remedy += ", or accept unprotected mail with &tls=optional"
+		}
+		return &Failure{Reason: err.Error() + remedy, Unverified: true}
 	}
 	return err
 }

@@ -122,3 +122,23 @@ func TestRefusedRecipientDoesNotBlockTheOthers(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 }
+
+func TestMailBeyondLoopbackNeedsVerifiedTLS(t *testing.T) {
+	for _, mode := range []string{"plain", "starttls"} {
+		t.Run(mode, func(t *testing.T) {
+			t.Parallel()
+			address, _, next := startMailServer(t, mode)
+			url := "smtp://" + strings.Replace(address, "127.0.0.1", "0.0.0.0", 1) + "?to=ops@example.com" // it also reaches this host
+			f := Sender{}.Send(t.Context(), normalized(t, Target{URL: url}), alert("secret", false))
+			if f == nil || f.Rejected || !strings.Contains(f.Reason, "&tls=optional") {
+				t.Fatalf("by default: %+v", f)
+			}
+			if f := (Sender{}).Send(t.Context(), normalized(t, Target{URL: url + "&tls=optional"}), alert("down", false)); f != nil {
+				t.Fatal(f)
+			}
+			if m := next(); strings.Contains(m.Body, "secret") || m.TLS != (mode == "starttls") {
+				t.Errorf("with tls=optional: %+v", m)
+			}
+		})
+	}
+}

@@ -21,6 +21,23 @@ type Message struct {
 	Test    *Test            `json:"-"`
 	// Closes is the ID of a notice whose incident is to be resolved. Only PagerDuty needs it.
 	Closes string `json:"closes,omitempty"`
+	// Opened is the time of that notice.
+	Opened time.Time `json:"opened,omitzero"`
+	// Origin tells apart the messages of clusters with the same name. It is part of their IDs.
+	Origin string `json:"-"`
+}
+
+// Began returns when the subject of m began, which is the same for all of its messages.
+func (m Message) Began() time.Time {
+	switch {
+	case m.Notice != nil:
+		return m.Notice.At
+	case m.Alert != nil:
+		return m.Alert.Since
+	case m.Test != nil:
+		return m.Test.At
+	}
+	return m.Opened
 }
 
 // Test is a message that an operator has requested.
@@ -48,7 +65,7 @@ func (m Message) id() string {
 	if m.Alert != nil {
 		revision = m.Alert.Index
 	}
-	return fmt.Sprintf("msg_%.16x", sha256.Sum256(fmt.Appendf(nil, "%q %q %d", m.Cluster, m.Subject(), revision)))
+	return fmt.Sprintf("msg_%.16x", sha256.Sum256(fmt.Appendf(nil, "%q %q %d", m.Cluster+m.Origin, m.Subject(), revision)))
 }
 
 func (m Message) resolved() bool { return m.Closes != "" || m.Alert != nil && !m.Alert.Ended.IsZero() }

@@ -45,7 +45,7 @@ func (t *Target) normalizePagerDuty(u *url.URL) error {
 func OpensIncident(n notice.Notice) bool { return n.Severity == notice.Critical }
 
 func (s Sender) sendToPagerDuty(ctx context.Context, t Target, u *url.URL, m Message) error {
-	dedupKey := fmt.Sprintf("forestall-%.16x", sha256.Sum256(fmt.Appendf(nil, "%q %q", m.Cluster, m.Subject())))
+	dedupKey := fmt.Sprintf("forestall-%.16x", sha256.Sum256(fmt.Appendf(nil, "%q %q", m.Cluster+m.Origin, m.Subject())))
 	resolve := object{"routing_key": t.Secret, "event_action": "resolve", "dedup_key": dedupKey}
 	if m.resolved() {
 		return s.post(ctx, t, u, m, resolve)

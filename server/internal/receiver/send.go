@@ -39,6 +39,8 @@ type Failure struct {
 	Rejected bool
 	// Internal is true if the receiver reported an error of its own, which this message may have caused.
 	Internal bool
+	// Unverified is true if a mail server offers no TLS, or has an untrusted certificate.
+	Unverified bool
 	// RetryAfter is the delay that the receiver has asked for, or 0.
 	RetryAfter time.Duration
 }
