@@ -44,7 +44,7 @@ func (in *installation) flags(command string) *flag.FlagSet {
 		return nil
 	})
 	if command == "bootstrap" {
-		flags.StringVar(&in.cluster, "cluster", "forestall", "name of the new cluster")
+		flags.StringVar(&in.cluster, "cluster", "", "name of the new cluster (default: forestall and a random suffix)")
 	}
 	return flags
 }
@@ -172,6 +172,7 @@ func (in *installation) join(ctx context.Context) error {
 // the configuration needs no bootstrap_expect: a server that loses its data must not
 // start a second cluster.
 func (in *installation) bootstrap(ctx context.Context) error {
+	in.cluster = cmp.Or(in.cluster, setup.NewClusterName())
 	if err := forestall.CheckName("-cluster", in.cluster); err != nil {
 		return usageError{err}
 	}

@@ -123,23 +123,25 @@ func TestFederationSurvivesFaults(t *testing.T) {
 
 func TestFederationRejectsBadJoinsAndEnforcesRemoteAccessLevels(t *testing.T) {
 	withSites(t, 1, func(t *testing.T, s *sites) {
-		twin, token := s.datacenter("twin", "east", 1), s.invite("west")
+		token := s.invite("west")
+		_, err := s.east.API.Federation().CreateFederationToken(t.Context(), &forestallpb.CreateFederationTokenRequest{Datacenter: "east"})
+		if !strings.Contains(fmt.Sprint(err), "needs its own name") {
+			t.Errorf("a token for a member's own name: %v", err)
+		}
 		for _, c := range []struct {
 			from        *Cluster
 			token, want string
 		}{
-			{twin, token, "needs its own name"},
 			{s.west, "nonsense", "copy the whole token"},
 			{s.west, s.east.Token("agent", "main"), "not a federation token"},
 			{s.west, s.west.Token("agent", "main"), "not issued by"},
-			{s.west, s.invite("north"), "invites north"},
 		} {
 			_, err := c.from.API.Federation().JoinFederation(t.Context(), &forestallpb.JoinFederationRequest{Token: c.token, Servers: s.east.addresses()})
 			if !strings.Contains(fmt.Sprint(err), c.want) || c.from.State().Federation().ID != "" || len(s.status(s.east).GetDatacenters()) != 1 {
 				t.Errorf("join returned %v, want %q and no change", err, c.want)
 			}
 		}
-		_, err := s.east.API.Federation().AdmitDatacenter(t.Context(), &forestallpb.AdmitDatacenterRequest{Token: token, Name: "west", Servers: s.west.addresses(), Rules: 4})
+		_, err = s.east.API.Federation().AdmitDatacenter(t.Context(), &forestallpb.AdmitDatacenterRequest{Token: token, Name: "west", Servers: s.west.addresses(), Rules: 4})
 		if !strings.Contains(fmt.Sprint(err), "incompatible version") {
 			t.Errorf("an old cluster got %v", err)
 		}

@@ -37,7 +37,9 @@ type sites struct {
 
 // newSites starts two clusters that are not federated yet, each with one agent in the
 // environment "main".
-func newSites(t *testing.T, servers int) *sites {
+func newSites(t *testing.T, servers int) *sites { return newNamedSites(t, servers, "east", "west") }
+
+func newNamedSites(t *testing.T, servers int, east, west string) *sites {
 	s := &sites{t: t, net: memnet.New(1), log: &journal{}}
 	s.data = &fake.Data{Cut: func(from, to string) bool { return s.separated(s.nodeAt(from), s.nodeAt(to)) }}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -47,7 +49,7 @@ func newSites(t *testing.T, servers int) *sites {
 		}
 	}()
 	t.Cleanup(func() { cancel(); s.down() })
-	s.east, s.west = s.datacenter("east", "east", servers), s.datacenter("west", "west", servers)
+	s.east, s.west = s.datacenter("east", east, servers), s.datacenter("west", west, servers)
 	s.agent(s.east, "east-1", "main", s.data)
 	s.agent(s.west, "west-1", "main", s.data)
 	return s
@@ -204,7 +206,7 @@ func (s *sites) crash(a *Agent) {
 
 // powerOff loses a whole site. The other sites do not even see its connections close.
 func (s *sites) powerOff(c *Cluster) {
-	s.isolate(c.cfg.Name)
+	s.isolate(siteOf(c.Servers[0].ID))
 	var crashes sync.WaitGroup
 	for _, a := range c.Agents {
 		s.crash(a)

@@ -3,15 +3,13 @@ package tlsx
 import (
 	"crypto/tls"
 	"crypto/x509"
-	"fmt"
 	"os"
 	"path/filepath"
 )
 
 // FederationConfig returns a configuration for either end of a connection between
-// clusters. bundle returns the CAs that may have signed a certificate of a cluster, and
-// accept decides whether the verified peer is the expected one.
-func FederationConfig(own func() *tls.Certificate, bundle func(cluster string) string, accept func(Identity, *x509.Certificate) bool, protocols ...string) *tls.Config {
+// clusters. accept must verify the peer's certificate with [VerifyPeer], and check that it is the expected one.
+func FederationConfig(own func() *tls.Certificate, accept func(Identity, *x509.Certificate) error, protocols ...string) *tls.Config {
 	c := PinnedConfig("", protocols...) // leaves all verification to VerifyConnection
 	c.ClientAuth, c.SessionTicketsDisabled = tls.RequireAnyClientCert, true
 	c.GetCertificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return own(), nil }
@@ -22,19 +20,17 @@ func FederationConfig(own func() *tls.Certificate, bundle func(cluster string) s
 		if err != nil {
 			return err
 		}
-		roots := x509.NewCertPool()
-		if !roots.AppendCertsFromPEM([]byte(bundle(id.Cluster))) {
-			return fmt.Errorf("cluster %s is not a member of the federation", id.Cluster)
-		}
-		if _, err := leaf.Verify(x509.VerifyOptions{Roots: roots, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}); err != nil {
-			return fmt.Errorf("verify %s: %w", id, err)
-		}
-		if !accept(id, leaf) {
-			return fmt.Errorf("unexpected peer %s", id)
-		}
-		return nil
+		return accept(id, leaf)
 	}
 	return c
+}
+
+// VerifyPeer returns an error unless a CA in the PEM bundle has issued the certificate of a server or agent.
+func VerifyPeer(leaf *x509.Certificate, bundle string) error {
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM([]byte(bundle))
+	_, err := leaf.Verify(x509.VerifyOptions{Roots: roots, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}})
+	return err
 }
 
 // TrustBundle returns the CA certificates that the node trusts, as PEM.

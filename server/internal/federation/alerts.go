@@ -14,7 +14,7 @@ func (p *Participant) ownAlerts() (all []forestall.Alert) {
 	record := p.record()
 	for _, d := range record.Datacenters {
 		if !p.reachable(d.Name) {
-			all = append(all, forestall.Alert{Name: "DatacenterUnreachable", Subject: d.Name, Severity: "warning", Summary: fmt.Sprintf("%s is unreachable from %s", d.Name, p.cfg.Name)})
+			all = append(all, forestall.Alert{Name: "DatacenterUnreachable", Subject: d.Name, Severity: "warning", Summary: fmt.Sprintf("%s is unreachable from %s", d.Name, p.name())})
 		}
 	}
 	if advice := p.rebuildAdvice(); advice != "" {
@@ -25,7 +25,7 @@ func (p *Participant) ownAlerts() (all []forestall.Alert) {
 	case len(record.Unconfirmed) > 0 || p.displaced():
 		all = append(all, forestall.Alert{Name: "FederationLeaderLost", Severity: "critical", Summary: p.rejoinAdvice()})
 	case record.ID != "":
-		all = append(all, forestall.Alert{Name: "FederationLeaderLost", Severity: "critical", Summary: p.cfg.Name + " cannot reach a leader of the federation log, so only the cross-site groups that are delegated to it can fail over here; local groups are not affected"})
+		all = append(all, forestall.Alert{Name: "FederationLeaderLost", Severity: "critical", Summary: p.name() + " cannot reach a leader of the federation log, so only the cross-site groups that are delegated to it can fail over here; local groups are not affected"})
 	}
 	return all
 }

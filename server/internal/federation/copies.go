@@ -13,7 +13,7 @@ import (
 
 // displaced reports whether this server was restored on hosts that the federation does not list.
 func (p *Participant) displaced() bool {
-	d := p.record().Datacenter(p.cfg.Name)
+	d := p.record().Datacenter(p.name())
 	if d == nil || slices.ContainsFunc(append(p.local.Addresses(), p.cfg.Address), func(a string) bool { return slices.Contains(d.Servers, a) }) {
 		return false
 	}
@@ -31,6 +31,6 @@ func (p *Participant) mayTakePart() bool {
 // belongs reports whether a member of the WAN pool is a server of the datacenter that it names.
 func (p *Participant) belongs(record fsm.Federation, log *logReplica, m wan.Member) bool {
 	d := record.Datacenter(m.Datacenter)
-	return d != nil && (slices.Contains(d.Servers, m.Address) || m.Datacenter == p.cfg.Name && slices.Contains(p.local.Addresses(), m.Address) ||
+	return d != nil && (slices.Contains(d.Servers, m.Address) || m.Datacenter == p.name() && slices.Contains(p.local.Addresses(), m.Address) ||
 		slices.ContainsFunc(log.Raft.Servers(), func(s consensus.Server) bool { return string(s.ID) == m.ID() }))
 }

@@ -66,7 +66,7 @@ func (p *Participant) confirmCopy(ctx context.Context) {
 
 // delegations returns the delegations in log that name this datacenter.
 func (p *Participant) delegations(log fsm.State) []fsm.Delegation {
-	return slices.DeleteFunc(log.Delegations(), func(d fsm.Delegation) bool { return d.Datacenter != p.cfg.Name })
+	return slices.DeleteFunc(log.Delegations(), func(d fsm.Delegation) bool { return d.Datacenter != p.name() })
 }
 
 // assumed reports whether this datacenter manages a cross-site group in its own log.
@@ -202,11 +202,11 @@ func (p *Participant) endDelegations(ctx context.Context) error {
 func (p *Participant) delegationProblems(local, log fsm.State) (all []string) {
 	for _, d := range p.delegations(log) {
 		if _, assumed := local.Assumed(d.Group); !assumed && d.Recalled && p.mayHaveAssumed(local, log, d) {
-			all = append(all, fmt.Sprintf("%[1]s may have failed over while %[2]s was isolated, and the restored state has no record of it; start or waive the group's nodes, or choose the primary: forestall group failover %[1]s --to RESOURCE --accept-data-loss", d.Group, p.cfg.Name))
+			all = append(all, fmt.Sprintf("%[1]s may have failed over while %[2]s was isolated, and the restored state has no record of it; start or waive the group's nodes, or choose the primary: forestall group failover %[1]s --to RESOURCE --accept-data-loss", d.Group, p.name()))
 		}
 	}
 	if assumed := local.Delegations(); len(assumed) > 0 {
-		all = append(all, fmt.Sprintf("%s manages %d of the cross-site groups, such as %s, until the federation has been reachable for %s", p.cfg.Name, len(assumed), assumed[0].Group, returnAfter))
+		all = append(all, fmt.Sprintf("%s manages %d of the cross-site groups, such as %s, until the federation has been reachable for %s", p.name(), len(assumed), assumed[0].Group, returnAfter))
 	}
 	return all
 }

@@ -58,7 +58,7 @@ func (svc service) EvacuateDatacenter(ctx context.Context, r *forestallpb.Evacua
 
 // staying returns a step for each local group of a datacenter. Only that datacenter knows them.
 func (svc service) staying(datacenter string) (steps []*forestallpb.EvacuationStep) {
-	if datacenter != svc.cfg.Name {
+	if datacenter != svc.name() {
 		return nil
 	}
 	for g := range svc.local.Raft.State().Groups() {

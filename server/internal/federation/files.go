@@ -60,8 +60,8 @@ func (p *Participant) setAside() error {
 	return errors.Join(os.RemoveAll(dir+".old"), os.Rename(dir, dir+".old"))
 }
 
-func (p *Participant) newID() string {
-	return wan.Member{Datacenter: p.cfg.Name, Server: string(p.local.ID), Instance: raftlog.RandomID(4)}.ID()
+func (p *Participant) newID(record fsm.Federation) string {
+	return wan.Member{Datacenter: p.nameIn(record), Server: string(p.local.ID), Instance: raftlog.RandomID(4)}.ID()
 }
 
 func (p *Participant) member(id string) wan.Member {
@@ -84,7 +84,7 @@ func (p *Participant) prepare(record fsm.Federation) (self wan.Member, open bool
 	case m.ID == record.Seed: // RecoverFederation found every committed entry in this copy
 		err = consensus.Recover(p.raftConfig(m.ID, nil), p.member(m.ID).String(), func(s fsm.State) fsm.State { return s })
 	default:
-		m.ID, err = p.newID(), p.setAside()
+		m.ID, err = p.newID(record), p.setAside()
 	}
 	if err != nil {
 		return self, false, fmt.Errorf("prepare %s: %w", p.path(""), err)

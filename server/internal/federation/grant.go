@@ -21,12 +21,12 @@ func (svc service) GrantFederation(ctx context.Context, r *forestallpb.GrantFede
 		return nil, errNotFederated
 	case (name == "") != (r.GetAccess() == ""):
 		return nil, &forestall.FieldError{Field: "access", Value: r.GetAccess(), Remedy: "give a datacenter together with its access"}
-	case name == svc.cfg.Name || name != "" && record.Datacenter(name) == nil:
+	case name == svc.name() || name != "" && record.Datacenter(name) == nil:
 		return nil, &forestall.FieldError{Field: "datacenter", Value: name, Remedy: "name another member; see forestall federation status"}
 	}
 	for _, e := range unshare {
 		if !slices.Contains(svc.record().Environments, e) {
-			return nil, &forestall.FieldError{Field: "unshare", Value: string(e), Remedy: "use an environment that " + svc.cfg.Name + " shares"}
+			return nil, &forestall.FieldError{Field: "unshare", Value: string(e), Remedy: "use an environment that " + svc.name() + " shares"}
 		}
 	}
 	if err := cmp.Or(svc.checkGrant(r.GetAccess(), r.GetShare()), svc.checkUnused(func(e forestall.EnvironmentID) bool { return slices.Contains(unshare, svc.unqualified(e)) })); err != nil {
@@ -54,13 +54,13 @@ func (p *Participant) checkGrant(access string, share []string) error {
 	}
 	for _, e := range sites.Retype[forestall.EnvironmentID](share) {
 		if _, ok := s.Environment(e); !ok {
-			return &forestall.FieldError{Field: "share", Value: string(e), Remedy: "use an environment of " + p.cfg.Name + "; see forestall environment list"}
+			return &forestall.FieldError{Field: "share", Value: string(e), Remedy: "use an environment of " + p.name() + "; see forestall environment list"}
 		}
 		if err := forestall.CheckName("share", string(p.qualified(e))); err != nil {
 			return err
 		}
 	}
-	return checkDatacenterName(p.cfg.Name)
+	return checkDatacenterName(p.name())
 }
 
 func share(r *fsm.Federation, environments []string) {

@@ -43,11 +43,11 @@ func (p *Participant) ResolveSpec(ctx context.Context, spec forestall.GroupSpec)
 }
 
 func (p *Participant) qualified(e forestall.EnvironmentID) forestall.EnvironmentID {
-	return sites.Qualified(p.cfg.Name, e)
+	return sites.Qualified(p.name(), e)
 }
 
 func (p *Participant) unqualified(e forestall.EnvironmentID) forestall.EnvironmentID {
-	return forestall.EnvironmentID(strings.TrimPrefix(string(e), p.cfg.Name+"."))
+	return forestall.EnvironmentID(strings.TrimPrefix(string(e), p.name()+"."))
 }
 
 func crossSiteSpec(log fsm.State, from string, spec forestall.GroupSpec) (forestall.GroupSpec, error) {
@@ -90,11 +90,11 @@ func (p *Participant) ApplyGroup(ctx context.Context, w rpc.Write, spec forestal
 		}
 		log := p.State()
 		current := log.Index() >= leader.GetLastIndex() // an outdated copy cannot prove that nothing would change
-		if spec, err = crossSiteSpec(log, p.cfg.Name, spec); err != nil {
+		if spec, err = crossSiteSpec(log, p.name(), spec); err != nil {
 			return err
 		}
 		stored, _ := log.Group(spec.ID)
-		spec = discovered.KeepSoftware(stored.Spec, spec)
+		spec = discovered.WithSafeChoices(&stored.Spec, discovered.KeepTLS(stored.Spec, discovered.KeepSoftware(stored.Spec, spec)), false)
 		exports, log, err := p.planExports(log, spec)
 		if err != nil {
 			return err
@@ -117,7 +117,7 @@ func (p *Participant) ApplyGroup(ctx context.Context, w rpc.Write, spec forestal
 			}
 			actor := w.Caller.Name
 			if w.Caller.Datacenter == "" {
-				actor += "@" + p.cfg.Name
+				actor += "@" + p.name()
 			}
 			res, err := p.propose(ctx, fsm.Request{ID: w.RequestID, Actor: actor, Commands: []fsm.Command{put}})
 			if err := errors.Join(err, res.Err, p.follow(ctx)); err != nil {
@@ -147,7 +147,7 @@ func (p *Participant) planExports(log fsm.State, spec forestall.GroupSpec) (expo
 		}
 		if have, need := log.Cluster().Rules, local.Cluster().Rules; have < need { // the group's state may have fields that a member cannot read
 			return nil, log, fmt.Errorf("%w: group %s cannot become cross-site while the federation log has feature version %d and %s has %d; upgrade the other members (see forestall federation status)",
-				forestall.ErrRefused, id, have, p.cfg.Name, need)
+				forestall.ErrRefused, id, have, p.name(), need)
 		}
 		c := fsm.ExportGroups{Group: id, To: sites.LogName}
 		after, err := sites.Try(local, c)
@@ -225,11 +225,11 @@ func (p *Participant) reclaim(ctx context.Context, since map[forestall.GroupID]t
 		return err
 	}
 	log := p.State()
-	maps.DeleteFunc(since, func(id forestall.GroupID, _ time.Time) bool { return !log.Confined(id, p.cfg.Name) })
+	maps.DeleteFunc(since, func(id forestall.GroupID, _ time.Time) bool { return !log.Confined(id, p.name()) })
 	var refusals []error
 	for g := range log.Groups() {
 		id := g.Spec.ID
-		if !p.State().Confined(id, p.cfg.Name) {
+		if !p.State().Confined(id, p.name()) {
 			continue
 		}
 		if since[id].IsZero() {
@@ -238,7 +238,7 @@ func (p *Participant) reclaim(ctx context.Context, since map[forestall.GroupID]t
 		if time.Since(since[id]) < after {
 			continue
 		}
-		c := fsm.ExportGroups{Group: id, To: p.cfg.Name}
+		c := fsm.ExportGroups{Group: id, To: p.name()}
 		trial, err := sites.Try(p.State(), c)
 		if outgoing := trial.Federation().Outgoing; err == nil {
 			_, err = sites.Try(p.local.Raft.State(), fsm.ImportGroups{Transfer: sites.Rename(p.unqualified).Transfer(outgoing[len(outgoing)-1])})
@@ -255,7 +255,7 @@ func (p *Participant) reclaim(ctx context.Context, since map[forestall.GroupID]t
 // completeImport takes the groups that the federation log has exported to this datacenter.
 func (p *Participant) completeImport(ctx context.Context) error {
 	for _, tr := range p.State().Federation().Outgoing {
-		if tr.To != p.cfg.Name {
+		if tr.To != p.name() {
 			continue
 		}
 		res, err := p.local.Raft.Propose(ctx, importRequest(sites.Rename(p.unqualified).Transfer(tr)))

@@ -68,7 +68,7 @@ func (p *Participant) isolationAlerts() (all []forestall.Alert) {
 	for g := range log.Groups() {
 		if why := p.downHere(log, g); why != "" && !p.assumed(g.Spec.ID) {
 			all = append(all, forestall.Alert{Name: alerting.GroupDown, Group: g.Spec.ID, Severity: "critical", Summary: fmt.Sprintf(
-				"%s is down in %s: %s, and no leader of the federation log is reachable; check whether another datacenter has taken over", g.Spec.ID, p.cfg.Name, why)})
+				"%s is down in %s: %s, and no leader of the federation log is reachable; check whether another datacenter has taken over", g.Spec.ID, p.name(), why)})
 		}
 	}
 	return all
@@ -80,7 +80,7 @@ func (p *Participant) downHere(log fsm.State, g forestall.Group) string {
 		_, maintained := log.HoldAt(time.Now(), forestall.Maintenance, r.Group, r.ID)
 		switch {
 		case !r.IsActive():
-		case g.Deleting || maintained || log.DatacenterOf(r.Environment) != p.cfg.Name:
+		case g.Deleting || maintained || log.DatacenterOf(r.Environment) != p.name():
 			return ""
 		case p.reports.stopped(r):
 			causes = append(causes, fmt.Sprintf("%s has stopped", r.ID))

@@ -46,11 +46,11 @@ func checkDatacenterName(name string, taken ...fsm.Datacenter) error {
 		return err
 	}
 	if name == sites.LogName || name == allLost || len(name) > 40 {
-		return &forestall.FieldError{Field: "datacenter", Value: name, Remedy: "use a cluster name of up to 40 characters, other than all and federation"}
+		return &forestall.FieldError{Field: "datacenter", Value: name, Remedy: "use a name of up to 40 characters, other than all and federation"}
 	}
 	for _, d := range taken {
 		if strings.HasPrefix(name+".", d.Name+".") || strings.HasPrefix(d.Name, name+".") {
-			return fmt.Errorf("datacenter %s: %w in the federation; each cluster needs its own name (forestall-server init -cluster), or remove the old member: forestall federation leave %s", d.Name, forestall.ErrExists, d.Name)
+			return fmt.Errorf("datacenter %s: %w in the federation; each datacenter needs its own name, so invite it under another, or remove the old member: forestall federation leave %s", d.Name, forestall.ErrExists, d.Name)
 		}
 	}
 	return nil
@@ -78,7 +78,7 @@ func (svc service) CreateFederationToken(ctx context.Context, r *forestallpb.Cre
 			if share(record, r.GetShare()); record.ID != "" {
 				return nil
 			}
-			record.ID, record.Generation, record.Seed, record.Datacenters = raftlog.RandomID(16), 1, svc.newID(), []fsm.Datacenter{self}
+			record.ID, record.Generation, record.Seed, record.Datacenters = raftlog.RandomID(16), 1, svc.newID(*record), []fsm.Datacenter{self}
 			return errors.Join(svc.setAside(), svc.writeMembership(membership{generationOf(*record), record.Seed, record.Index + 1}))
 		})
 	})
@@ -112,12 +112,16 @@ func (svc service) JoinFederation(ctx context.Context, r *forestallpb.JoinFedera
 	return out, svc.exclusively(ctx, func() error {
 		// A restored datacenter may have the membership of a federation that was since founded again.
 		if record := svc.record(); record.ID != "" && (len(record.Unconfirmed) == 0 && !svc.displaced() || svc.leader().Address != "") {
-			return fmt.Errorf("%w: %s is already in a federation; leave it first: forestall federation leave", forestall.ErrRefused, svc.cfg.Name)
+			return fmt.Errorf("%w: %s is already in a federation; leave it first: forestall federation leave", forestall.ErrRefused, svc.name())
 		}
 		if err := svc.checkGrant(r.GetAccess(), r.GetShare()); err != nil {
 			return err
 		}
-		joined, err := svc.requestAdmission(ctx, r)
+		t, err := tlsx.ParseToken(r.GetToken())
+		if err != nil {
+			return &forestall.FieldError{Field: "token", Remedy: "copy the whole token from the output of forestall federation token"}
+		}
+		joined, err := svc.requestAdmission(ctx, t, r)
 		if err != nil {
 			return err
 		}
@@ -126,9 +130,11 @@ func (svc service) JoinFederation(ctx context.Context, r *forestallpb.JoinFedera
 		}
 		return svc.changeLocal(ctx, cmp.Or(rpc.CallerOf(ctx).Name, fsm.ActorLeader), "joined the federation of "+strings.Join(out.Datacenters, ", "), func(record *fsm.Federation) error {
 			record.ID, record.Generation, record.Seed, record.Datacenters = joined.ID, joined.Generation, joined.Seed, joined.Datacenters
-			record.Synced = joined.Synced
+			if record.Synced, record.Self = joined.Synced, ""; invitee(t) != svc.cfg.Cluster {
+				record.Self = invitee(t)
+			}
 			for _, d := range joined.Datacenters {
-				if d.Name != svc.cfg.Name && !d.Witness {
+				if d.Name != invitee(t) && !d.Witness {
 					record.Access[d.Name] = cmp.Or(r.GetAccess(), string(rpc.Viewer))
 				}
 			}
@@ -138,11 +144,8 @@ func (svc service) JoinFederation(ctx context.Context, r *forestallpb.JoinFedera
 	})
 }
 
-func (p *Participant) requestAdmission(ctx context.Context, r *forestallpb.JoinFederationRequest) (joined fsm.Federation, err error) {
-	t, err := tlsx.ParseToken(r.GetToken())
-	if err != nil {
-		return joined, &forestall.FieldError{Field: "token", Remedy: "copy the whole token from the output of forestall federation token"}
-	}
+// requestAdmission asks to join under the name that the token invites.
+func (p *Participant) requestAdmission(ctx context.Context, t tlsx.JoinToken, r *forestallpb.JoinFederationRequest) (joined fsm.Federation, err error) {
 	self, err := p.describeSelf()
 	if err := cmp.Or(err, checkAddresses(r.GetServers())); err != nil {
 		return joined, err
@@ -157,7 +160,7 @@ func (p *Participant) requestAdmission(ctx context.Context, r *forestallpb.JoinF
 	}
 	defer c.Close()
 	res, err := c.Federation().AdmitDatacenter(ctx, &forestallpb.AdmitDatacenterRequest{
-		Token: r.GetToken(), Name: self.Name, Ca: []byte(self.CA), Servers: self.Servers, Witness: self.Witness, Rules: uint32(p.local.Raft.State().Cluster().Rules),
+		Token: r.GetToken(), Name: p.cfg.Cluster, Ca: []byte(self.CA), Servers: self.Servers, Witness: self.Witness, Rules: uint32(p.local.Raft.State().Cluster().Rules),
 		Rejoin: len(p.record().Unconfirmed) > 0,
 	})
 	if err != nil {
@@ -181,7 +184,10 @@ func (svc service) AdmitDatacenter(ctx context.Context, r *forestallpb.AdmitData
 	t, err := tlsx.ParseToken(r.GetToken())
 	stored, known := svc.local.Raft.State().Token(t.ID)
 	if err != nil || !known || !t.Matches(stored.Hash) || stored.Role != fsm.RoleDatacenter || svc.record().Access[invitee(t)] == "" {
-		return nil, fmt.Errorf("%w: the token is mistyped, revoked or not a federation token; create one in %s: forestall federation token NAME", forestall.ErrPermissionDenied, svc.cfg.Name)
+		return nil, fmt.Errorf("%w: the token is mistyped, revoked or not a federation token; create one in %s: forestall federation token NAME", forestall.ErrPermissionDenied, svc.name())
+	}
+	if invited := invitee(t); invited != d.Name {
+		d.Name, d.Cluster = invited, d.Name
 	}
 	add := func(record *fsm.Federation) error {
 		// Raising the federation log's feature version also changes the federation record, so a
@@ -189,9 +195,17 @@ func (svc service) AdmitDatacenter(ctx context.Context, r *forestallpb.AdmitData
 		if need := max(svc.State().Cluster().Rules, fsm.Previous); fsm.FeatureVersion(r.GetRules()) < need {
 			return fmt.Errorf("%w: incompatible version: the federation requires cluster feature version %d, but %s has %d; upgrade its servers", forestall.ErrRefused, need, d.Name, r.GetRules())
 		}
+		if d.Cluster != "" && (fsm.FeatureVersion(r.GetRules()) < fsm.SafeDefaults || !svc.State().Has(fsm.SafeDefaults)) {
+			return fmt.Errorf("%w: the token invites %s, but this cluster is named %s; create a token for that name, or raise all clusters to feature version %d",
+				forestall.ErrRefused, d.Name, d.Cluster, fsm.SafeDefaults)
+		}
 		if old := record.Datacenter(d.Name); old != nil && old.CA == d.CA {
 			old.Servers = d.Servers
 			return nil
+		}
+		if other := memberWithCA(*record, d.CA); other != "" && other != d.Name {
+			return fmt.Errorf("%w: this cluster has the CA of the member %s, so it is that member or a copy of it; create a token for that name",
+				forestall.ErrRefused, other)
 		}
 		// A restored cluster may rejoin only its own federation. Another federation's log would
 		// free the names of cross-site groups that the cluster still runs.
@@ -205,10 +219,7 @@ func (svc service) AdmitDatacenter(ctx context.Context, r *forestallpb.AdmitData
 	if err := cmp.Or(add(new(svc.record().Clone())), checkAddresses(d.Servers)); err != nil {
 		return nil, err
 	}
-	switch invited := invitee(t); {
-	case invited != d.Name:
-		return nil, fmt.Errorf("%w: the token invites %s, but this cluster is named %s; create one with: forestall federation token %s", forestall.ErrPermissionDenied, invited, d.Name, d.Name)
-	case tlsx.CheckBundle(r.GetCa()) != nil:
+	if tlsx.CheckBundle(r.GetCa()) != nil {
 		return nil, &forestall.FieldError{Field: "ca", Remedy: "send the cluster's CA certificates as PEM"}
 	}
 	actor := "datacenter " + d.Name
@@ -224,6 +235,17 @@ func (svc service) AdmitDatacenter(ctx context.Context, r *forestallpb.AdmitData
 	record := svc.record()
 	b, err := json.Marshal(fsm.Federation{ID: record.ID, Generation: record.Generation, Seed: record.Seed, Datacenters: record.Datacenters, Synced: record.Synced})
 	return &forestallpb.AdmitDatacenterResponse{Federation: b}, err
+}
+
+// memberWithCA returns the name of a datacenter that trusts one of the CAs in bundle as its own, or "".
+func memberWithCA(record fsm.Federation, bundle string) string {
+	theirs := tlsx.Fingerprints([]byte(bundle))
+	for _, d := range record.Datacenters {
+		if slices.ContainsFunc(tlsx.Fingerprints([]byte(d.CA)), func(f string) bool { return slices.Contains(theirs, f) }) {
+			return d.Name
+		}
+	}
+	return ""
 }
 
 // errNoAdmission means that no server of the federation admitted this cluster. A later attempt

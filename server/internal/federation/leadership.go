@@ -67,7 +67,7 @@ func (l *logReplica) keepProbesConnected(ctx context.Context) {
 		}
 		var probes sync.WaitGroup
 		for i, v := range voters {
-			if v.Site != l.participant.cfg.Name {
+			if v.Site != l.participant.name() {
 				probes.Go(func() {
 					_, _ = l.participant.describe(ctx, l.member(ids[i]), &forestallpb.DescribeLogRequest{Probe: ids})
 				})
@@ -85,7 +85,7 @@ func (l *logReplica) betterLeader(ctx context.Context, ids []string, voters []si
 	if demand.Served(voters) == demand.Served(reaching(voters, ids, ids)) {
 		return ""
 	}
-	asked := map[string]bool{l.participant.cfg.Name: true}
+	asked := map[string]bool{l.participant.name(): true}
 	for i, v := range voters {
 		if !v.Healthy || asked[v.Site] {
 			continue

@@ -16,11 +16,11 @@ import (
 )
 
 func (svc service) LeaveFederation(ctx context.Context, r *forestallpb.LeaveFederationRequest) (*forestallpb.LeaveFederationResponse, error) {
-	name, actor := cmp.Or(r.GetDatacenter(), svc.cfg.Name), rpc.CallerOf(ctx).Name
+	name, actor := cmp.Or(r.GetDatacenter(), svc.name()), rpc.CallerOf(ctx).Name
 	return &forestallpb.LeaveFederationResponse{}, svc.exclusively(ctx, func() error {
 		record := svc.record()
 		switch {
-		case len(record.Unconfirmed) > 0 && name == svc.cfg.Name && r.GetForce() && svc.leader().Address == "": // the rest of the federation is lost
+		case len(record.Unconfirmed) > 0 && name == svc.name() && r.GetForce() && svc.leader().Address == "": // the rest of the federation is lost
 			return svc.forgetMembership(ctx, actor)
 		case len(record.Unconfirmed) > 0:
 			return fmt.Errorf("%w: %s", forestall.ErrRefused, svc.rejoinAdvice())
@@ -28,7 +28,7 @@ func (svc service) LeaveFederation(ctx context.Context, r *forestallpb.LeaveFede
 			return errNotFederated
 		case record.Datacenter(name) == nil:
 			return fmt.Errorf("datacenter %q: %w; see forestall federation status", name, forestall.ErrUnknown)
-		case name == svc.cfg.Name && !r.GetForce():
+		case name == svc.name() && !r.GetForce():
 			if err := svc.reclaim(ctx, map[forestall.GroupID]time.Time{}, 0); err != nil {
 				return err
 			}
@@ -41,8 +41,8 @@ func (svc service) LeaveFederation(ctx context.Context, r *forestallpb.LeaveFede
 			}
 		}
 		others := slices.ContainsFunc(record.Datacenters, func(d fsm.Datacenter) bool { return d.Name != name && !d.Witness })
-		if name != svc.cfg.Name || others && !r.GetForce() {
-			if err := svc.remove(ctx, actor, name); err != nil || name != svc.cfg.Name {
+		if name != svc.name() || others && !r.GetForce() {
+			if err := svc.remove(ctx, actor, name); err != nil || name != svc.name() {
 				return err
 			}
 		}
@@ -90,7 +90,7 @@ func (p *Participant) remove(ctx context.Context, actor, name string) error {
 
 // removed reports whether a server of another datacenter confirms that name has no votes left.
 func (p *Participant) removed(ctx context.Context, name string) bool {
-	if name != p.cfg.Name {
+	if name != p.name() {
 		return p.record().Datacenter(name) == nil
 	}
 	return slices.ContainsFunc(p.alive(), func(m wan.Member) bool {

@@ -98,8 +98,8 @@ func (datacenterOnly) Enroll(context.Context, string, *forestallpb.EnrollRequest
 	return nil, errDatacenterOnly("Enroll")
 }
 
-func (datacenterOnly) RevokeToken(context.Context, rpc.Write, string) error {
-	return errDatacenterOnly("RevokeToken")
+func (datacenterOnly) RevokeToken(context.Context, rpc.Write, string) ([]string, error) {
+	return nil, errDatacenterOnly("RevokeToken")
 }
 
 func (datacenterOnly) CreateToken(context.Context, rpc.Write, string, string, forestall.EnvironmentID, time.Duration) (forestall.JoinToken, string, error) {

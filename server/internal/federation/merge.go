@@ -35,7 +35,7 @@ func (p *Participant) AddCrossSite(ctx context.Context, method string, req, resp
 	case *forestallpb.ListResourcesResponse:
 		out.Resources = append(out.Resources, readLog(ctx, p, method, req, out).GetResources()...)
 	case *forestallpb.GetNodeResponse:
-		if more := readLog(ctx, p, method, req, out); p.State().DatacenterOf(forestall.EnvironmentID(more.GetNode().GetEnvironment())) == p.cfg.Name {
+		if more := readLog(ctx, p, method, req, out); p.State().DatacenterOf(forestall.EnvironmentID(more.GetNode().GetEnvironment())) == p.name() {
 			out.Resources = append(out.Resources, more.GetResources()...)
 		}
 	case *forestallpb.ListOperationsResponse:
@@ -59,7 +59,7 @@ func (p *Participant) AddCrossSite(ctx context.Context, method string, req, resp
 // unmirrored removes from holds the federation log's copies of this datacenter's own pause,
 // maintenance and kill-switch settings.
 func (p *Participant) unmirrored(holds []*forestallpb.Hold) []*forestallpb.Hold {
-	return slices.DeleteFunc(holds, func(h *forestallpb.Hold) bool { return strings.HasSuffix(h.GetActor(), " in "+p.cfg.Name) })
+	return slices.DeleteFunc(holds, func(h *forestallpb.Hold) bool { return strings.HasSuffix(h.GetActor(), " in "+p.name()) })
 }
 
 func (p *Participant) addStatus(out, more *forestallpb.GetStatusResponse) {
@@ -125,7 +125,7 @@ func readLog[M proto.Message](ctx context.Context, p *Participant, method string
 		return all
 	}
 	set("consistency", string(rpc.Stale))
-	if err := read(wan.Member{Datacenter: p.cfg.Name, Address: p.cfg.Address}); err != nil {
+	if err := read(wan.Member{Datacenter: p.name(), Address: p.cfg.Address}); err != nil {
 		p.local.Log.Debug("cross-site groups are missing from a response", "method", method, "err", err)
 	}
 	markStale(all)

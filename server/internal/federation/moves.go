@@ -78,11 +78,11 @@ func (p *Participant) StartMove(ctx context.Context, w rpc.Write, r fsm.MoveRequ
 		return local
 	}
 	request := &forestallpb.StartEnvironmentMoveRequest{
-		Id: r.ID, Environment: string(p.qualified(r.Environment)), Kind: string(r.Kind), To: string(sites.Resolve(log, p.cfg.Name)(r.To)),
+		Id: r.ID, Environment: string(p.qualified(r.Environment)), Kind: string(r.Kind), To: string(sites.Resolve(log, p.name())(r.To)),
 		Node: string(r.Node), AcceptDataLoss: r.AcceptDataLoss, Reason: r.Reason, RequestId: w.RequestID, ValidateOnly: w.ValidateOnly,
 	}
 	for _, id := range r.PoweredOff {
-		if n, _ := log.Node(id); log.DatacenterOf(n.Environment) == p.cfg.Name {
+		if n, _ := log.Node(id); log.DatacenterOf(n.Environment) == p.name() {
 			request.PoweredOff = append(request.PoweredOff, string(id))
 		}
 	}

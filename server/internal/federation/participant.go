@@ -4,6 +4,7 @@
 package federation
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"crypto/tls"
@@ -34,8 +35,7 @@ import (
 
 // Config holds what a server contributes to a federation.
 type Config struct {
-	// Name is the name of this datacenter.
-	Name    string
+	Cluster string
 	DataDir string
 	// Address is where other servers reach this one.
 	Address string
@@ -87,7 +87,7 @@ func New(local *replica.Replica, cfg Config) *Participant {
 		Local: func() fsm.State { return local.Raft.State() }, Log: p.State, SendTo: local.Agents.SendTo, Observer: observer{p}, Logger: local.Log,
 		Signer: cfg.Signer,
 	}
-	p.network = &wan.Network{Certificate: cfg.Identity.Certificate, Bundle: p.bundle, Dial: cfg.Dial}
+	p.network = &wan.Network{Certificate: cfg.Identity.Certificate, Sites: p.trustedSites, Dial: cfg.Dial}
 	if cfg.Dial == nil {
 		p.network.Dial = link.DialContext
 	}
@@ -121,17 +121,24 @@ func (p *Participant) State() fsm.State {
 	return fsm.New()
 }
 
-func (p *Participant) bundle(datacenter string) string {
-	d := p.record().Datacenter(datacenter)
-	if d == nil {
-		return ""
-	}
-	if datacenter == p.cfg.Name {
-		if own, err := p.cfg.Identity.TrustBundle(); err == nil {
-			return own
+// name returns the name of this datacenter.
+func (p *Participant) name() string { return p.nameIn(p.record()) }
+
+func (p *Participant) nameIn(record fsm.Federation) string { return cmp.Or(record.Self, p.cfg.Cluster) }
+
+func (p *Participant) trustedSites(cluster string) (all []wan.Site) {
+	for _, d := range p.record().Datacenters {
+		if cmp.Or(d.Cluster, d.Name) != cluster {
+			continue
 		}
+		if d.Name == p.name() {
+			if own, err := p.cfg.Identity.TrustBundle(); err == nil {
+				d.CA = own
+			}
+		}
+		all = append(all, wan.Site{Name: d.Name, Bundle: d.CA})
 	}
-	return d.CA
+	return all
 }
 
 func notify(c chan<- struct{}) {
@@ -244,7 +251,7 @@ func (p *Participant) joinPool(ctx context.Context, pool *gossip.Gossip) {
 	for turn := 0; backoff.Sleep(ctx, 500*time.Millisecond); turn++ {
 		missing := p.local.Addresses() // the record is outdated if these servers have moved
 		for _, d := range p.record().Datacenters {
-			if d.Name != p.cfg.Name {
+			if d.Name != p.name() {
 				missing = append(missing, d.Servers...)
 			}
 		}
@@ -276,7 +283,7 @@ func (p *Participant) alive() (all []wan.Member) {
 }
 
 func (p *Participant) reachable(datacenter string) bool {
-	return datacenter == p.cfg.Name || slices.ContainsFunc(p.alive(), func(m wan.Member) bool { return m.Datacenter == datacenter })
+	return datacenter == p.name() || slices.ContainsFunc(p.alive(), func(m wan.Member) bool { return m.Datacenter == datacenter })
 }
 
 // leader returns the leader of the federation log, or the zero value.

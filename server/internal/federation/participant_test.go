@@ -51,7 +51,7 @@ func TestFederationCachesOnlyEpochChecks(t *testing.T) {
 }
 
 func TestFederationFlippedBitInMembershipChangesRaftID(t *testing.T) {
-	p := &Participant{local: &replica.Replica{Config: replica.Config{ID: "s1"}}, cfg: Config{Name: "east", DataDir: t.TempDir()}}
+	p := &Participant{local: &replica.Replica{Config: replica.Config{ID: "s1"}}, cfg: Config{Cluster: "east", DataDir: t.TempDir()}}
 	id := func() string {
 		self, _, err := p.prepare(fsm.Federation{ID: "f", Generation: 2, Seed: "west/s1/a", Index: 5})
 		if err != nil {

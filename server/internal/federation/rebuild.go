@@ -43,7 +43,7 @@ func (p *Participant) rebuildLog(ctx context.Context, actor, reason string) erro
 		if d := next.Datacenter(self.Name); d != nil {
 			d.Servers = self.Servers
 		}
-		next.Generation, next.Seed, next.Synced = max(next.Generation, 1)+1, p.newID(), 0
+		next.Generation, next.Seed, next.Synced = max(next.Generation, 1)+1, p.newID(p.record()), 0
 		return nil
 	})
 }
@@ -52,7 +52,7 @@ func (p *Participant) rebuildLog(ctx context.Context, actor, reason string) erro
 // federation log that record describes.
 func (p *Participant) seedsRebuild(record fsm.Federation) bool {
 	seed := wan.ParseMember(record.Seed)
-	return record.Generation > 1 && record.Synced == 0 && seed.Datacenter == p.cfg.Name && seed.Server == string(p.local.ID)
+	return record.Generation > 1 && record.Synced == 0 && seed.Datacenter == p.nameIn(record) && seed.Server == string(p.local.ID)
 }
 
 // markReported records that the rebuild no longer waits for a datacenter.
@@ -106,6 +106,7 @@ func (p *Participant) noteInventory(node forestall.NodeID, h *forestallpb.Hello)
 			r.Environment, x.Spec = string(p.qualified(forestall.EnvironmentID(r.GetEnvironment()))), agentlink.SpecJSON(sites.Rename(p.qualified).Spec(spec))
 		}
 	}
+	h.Cluster = p.name()
 	groups := admission.CrossSiteGroups(h)
 	h.Holdings = slices.DeleteFunc(h.Holdings, func(x *forestallpb.Holding) bool {
 		return !slices.Contains(groups, forestall.GroupID(x.GetResource().GetGroup()))
@@ -181,15 +182,15 @@ func (p *Participant) reportInventories(ctx context.Context) error {
 	if !complete {
 		return nil
 	}
-	return p.markReported(ctx, fsm.ActorLeader, p.cfg.Name, p.cfg.Name+" reported its cross-site resources")
+	return p.markReported(ctx, fsm.ActorLeader, p.name(), p.name()+" reported its cross-site resources")
 }
 
 // rebuildAdvice describes the next step of a rebuild, or returns "" if there is none.
 func (p *Participant) rebuildAdvice() string {
 	log := p.State()
 	switch waiting, groups := log.Unreported(), log.Recovering(); {
-	case slices.Contains(waiting, p.cfg.Name):
-		return strings.TrimSuffix("the federation log is being rebuilt and is waiting for "+p.cfg.Name+": "+p.missingInventory(), ": ")
+	case slices.Contains(waiting, p.name()):
+		return strings.TrimSuffix("the federation log is being rebuilt and is waiting for "+p.name()+": "+p.missingInventory(), ": ")
 	case len(waiting) > 0:
 		return fmt.Sprintf("the federation log is being rebuilt and is waiting for %s; restore that datacenter, or if all its hosts are powered off, run: forestall federation recover --lost %s", strings.Join(waiting, ", "), waiting[0])
 	case len(groups) > 0:

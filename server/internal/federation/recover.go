@@ -25,12 +25,12 @@ func (svc service) RecoverFederation(ctx context.Context, r *forestallpb.Recover
 		return nil, errNotFederated
 	case strings.TrimSpace(r.GetReason()) == "":
 		return nil, &forestall.FieldError{Field: "reason", Remedy: "give a reason for the event log"}
-	case lost != svc.cfg.Name && slices.Contains(svc.State().Unreported(), lost):
+	case lost != svc.name() && slices.Contains(svc.State().Unreported(), lost):
 		if svc.reachable(lost) {
 			return nil, errNotLost(lost)
 		}
 		err = svc.markReported(ctx, actor, lost, fmt.Sprintf("the federation log is rebuilt without %s: %.1024s", lost, r.GetReason()))
-	case lost != allLost && record.Datacenter(lost) == nil || lost == svc.cfg.Name:
+	case lost != allLost && record.Datacenter(lost) == nil || lost == svc.name():
 		return nil, &forestall.FieldError{Field: "lost", Value: lost, Remedy: "name the other datacenter; see forestall federation status"}
 	case svc.leader().Address != "":
 		return nil, fmt.Errorf("%w: the federation log has a leader (%s) and needs no recovery", forestall.ErrRefused, svc.leader().Name())
@@ -56,10 +56,10 @@ func (p *Participant) continueWithout(ctx context.Context, actor, lost, reason s
 	if slices.ContainsFunc(p.copies(ctx, lost, record.Datacenter(lost).Servers), func(c sites.Copy) bool { return c.Index > 0 }) { // restored servers have an empty log
 		return errNotLost(lost)
 	}
-	newest, complete := sites.Newest(p.copies(ctx, p.cfg.Name, p.local.Addresses()))
+	newest, complete := sites.Newest(p.copies(ctx, p.name(), p.local.Addresses()))
 	if !complete {
 		return fmt.Errorf("%w: the responding servers of %s have less than half of the votes (%s), so the others may have continued without them; bring another voter back, or if their data is lost, run: forestall federation recover --lost all",
-			forestall.ErrRefused, p.cfg.Name, strings.Join(newest.Voters, ", "))
+			forestall.ErrRefused, p.name(), strings.Join(newest.Voters, ", "))
 	}
 	return p.changeLocal(ctx, actor, fmt.Sprintf("the federation log continues without %s: %.1024s", lost, reason), func(next *fsm.Federation) error {
 		if next.Generation == record.Generation {

@@ -49,13 +49,13 @@ func (p *Participant) catchUp(ctx context.Context) error {
 // rejoinAdvice describes how a restored datacenter gets its cross-site groups back.
 func (p *Participant) rejoinAdvice() string {
 	record := p.record()
-	problem := fmt.Sprintf("%s was restored and has not reached the federation log, which manages %s", p.cfg.Name, strings.Join(sites.Retype[string](record.Unconfirmed), ", "))
-	remedy := "check the other datacenters, and without a witness run there: forestall federation recover --lost " + p.cfg.Name
+	problem := fmt.Sprintf("%s was restored and has not reached the federation log, which manages %s", p.name(), strings.Join(sites.Retype[string](record.Unconfirmed), ", "))
+	remedy := "check the other datacenters, and without a witness run there: forestall federation recover --lost " + p.name()
 	if p.displaced() {
-		problem = p.cfg.Name + " was restored at addresses that the federation does not list, and stays out of it"
+		problem = p.name() + " was restored at addresses that the federation does not list, and stays out of it"
 	}
 	if record.ID == "" || p.displaced() {
-		remedy = "to rejoin, run in another datacenter: forestall federation token " + p.cfg.Name + ", and then here: forestall federation join"
+		remedy = "to rejoin, run in another datacenter: forestall federation token " + p.name() + ", and then here: forestall federation join"
 	}
 	return problem + "; " + remedy + "; if every datacenter has lost its servers, run in one of them: forestall federation recover --lost all"
 }

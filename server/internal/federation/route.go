@@ -19,13 +19,13 @@ import (
 )
 
 // Datacenter implements rpc.FederationBackend.
-func (p *Participant) Datacenter() string { return p.cfg.Name }
+func (p *Participant) Datacenter() string { return p.name() }
 
 // Route implements rpc.FederationBackend. A call about a cross-site group goes to the leader of
 // the federation log.
 func (p *Participant) Route(ctx context.Context, datacenter, method string, req any) (grpc.ClientConnInterface, error) {
 	s := p.local.Raft.State()
-	here := datacenter == "" || datacenter == p.cfg.Name
+	here := datacenter == "" || datacenter == p.name()
 	if here && s.Federation().ID == "" {
 		return nil, nil
 	}
@@ -39,11 +39,11 @@ func (p *Participant) Route(ctx context.Context, datacenter, method string, req 
 		return p.toDatacenter(datacenter)
 	}
 	if r, ok := req.(*forestallpb.GetGroupRequest); ok && r.GetConsistency() != string(rpc.Linearizable) && p.leader().Address == "" {
-		conn, err := p.network.Client(wan.Log, p.cfg.Name, p.cfg.Address)
+		conn, err := p.network.Client(wan.Log, p.name(), p.cfg.Address)
 		return lastKnown{conn}, err
 	}
 	if r, ok := req.(interface{ GetConsistency() string }); ok && r.GetConsistency() == string(rpc.Stale) {
-		return p.network.Client(wan.Log, p.cfg.Name, p.cfg.Address)
+		return p.network.Client(wan.Log, p.name(), p.cfg.Address)
 	}
 	if r, renews := req.(*forestallpb.RenewRequest); renews {
 		return p.routeRenewal(ctx, r)
@@ -115,5 +115,5 @@ func (p *Participant) toDatacenter(name string) (grpc.ClientConnInterface, error
 			return conn, err
 		}
 	}
-	return nil, fmt.Errorf("%w: datacenter %s is unreachable from %s", forestall.ErrUnavailable, name, p.cfg.Name)
+	return nil, fmt.Errorf("%w: datacenter %s is unreachable from %s", forestall.ErrUnavailable, name, p.name())
 }

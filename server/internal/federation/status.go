@@ -75,7 +75,7 @@ func (svc service) GetFederation(ctx context.Context, _ *forestallpb.GetFederati
 		}
 	}
 	out.FeatureVersion = uint32(svc.State().Cluster().Rules)
-	out.Datacenter, out.Warnings = svc.cfg.Name, svc.problems()
+	out.Datacenter, out.Warnings = svc.name(), svc.problems()
 	for _, alert := range svc.ownAlerts() {
 		out.Warnings = append(out.Warnings, alert.Summary)
 	}
@@ -93,7 +93,7 @@ func (p *Participant) problems() (all []string) {
 	}
 	for g := range log.Groups() {
 		if _, own := local.Group(g.Spec.ID); own && !p.assumed(g.Spec.ID) {
-			all = append(all, fmt.Sprintf("cross-site group %s cannot run in %s, which has a local group of that name; delete one of them", g.Spec.ID, p.cfg.Name))
+			all = append(all, fmt.Sprintf("cross-site group %s cannot run in %s, which has a local group of that name; delete one of them", g.Spec.ID, p.name()))
 		}
 	}
 	_, warnings := sites.Publish(local, log)

@@ -131,7 +131,7 @@ func (p *Participant) follow(ctx context.Context) error {
 // it removes no node that has resources there.
 func (p *Participant) publish(ctx context.Context, keepNodes bool) error {
 	local, log := p.local.Raft.State(), p.State()
-	if d := log.Federation().Datacenter(p.cfg.Name); d == nil || d.Leaving {
+	if d := log.Federation().Datacenter(p.name()); d == nil || d.Leaving {
 		return nil
 	}
 	commands, _ := sites.Publish(local, log)
@@ -152,7 +152,7 @@ func (p *Participant) publish(ctx context.Context, keepNodes bool) error {
 
 func (p *Participant) describeSelf() (fsm.Datacenter, error) {
 	ca, err := p.cfg.Identity.TrustBundle()
-	return fsm.Datacenter{Name: p.cfg.Name, CA: ca, Servers: p.local.Addresses(), Witness: p.cfg.Witness}, err
+	return fsm.Datacenter{Name: p.name(), CA: ca, Servers: p.local.Addresses(), Witness: p.cfg.Witness}, err
 }
 
 // publishSelf keeps this datacenter's trust bundle and addresses current in the federation log.
@@ -166,7 +166,7 @@ func (p *Participant) publishSelf(ctx context.Context) error {
 		trusts[d.Name] = bundleDigest(d.CA)
 	}
 	return p.changeLog(ctx, fsm.ActorLeader, "", func(r *fsm.Federation) error {
-		if d := r.Datacenter(p.cfg.Name); d != nil && !d.Leaving {
+		if d := r.Datacenter(p.name()); d != nil && !d.Leaving {
 			d.CA, d.Servers, d.Trusts = self.CA, self.Servers, trusts
 		}
 		return nil
@@ -178,7 +178,7 @@ func bundleDigest(bundle string) string { return fmt.Sprintf("%.8x", sha256.Sum2
 // Lacking returns the other datacenters that have not stored this one's trust bundle yet.
 func (p *Participant) Lacking(bundle []byte) (names []string) {
 	for _, d := range p.record().Datacenters {
-		if d.Name != p.cfg.Name && d.Trusts[p.cfg.Name] != bundleDigest(string(bundle)) {
+		if d.Name != p.name() && d.Trusts[p.name()] != bundleDigest(string(bundle)) {
 			names = append(names, d.Name)
 		}
 	}

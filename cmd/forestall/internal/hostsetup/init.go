@@ -33,7 +33,7 @@ func InitCommand(env *cli.Env) *cobra.Command {
 		Example: "  forestall init\n  forestall init --cluster prod --hosts 4 --failure-domain eu,east",
 		Args:    cobra.NoArgs,
 	}
-	cmd.Flags().StringVar(&h.Cluster, "cluster", "", "name of the cluster (default: forestall)")
+	cmd.Flags().StringVar(&h.Cluster, "cluster", "", "name of the cluster (default: forestall and a random suffix)")
 	hosts := cmd.Flags().Int32("hosts", 2, "how many further hosts the token admits; 0 creates no token")
 	return h.command(cmd, func(ctx context.Context, _ []string) error {
 		if *hosts < 0 || *hosts > 1000 {
@@ -87,7 +87,7 @@ func (h *host) resolveNewCluster(ctx context.Context) error {
 		}
 		h.Cluster = name
 	}
-	h.Cluster, h.Environment = cmp.Or(h.Cluster, "forestall"), cmp.Or(h.Environment, h.Name)
+	h.Cluster, h.Environment = cmp.Or(h.Cluster, setup.NewClusterName()), cmp.Or(h.Environment, h.Name)
 	if len(h.failureDomain) == 0 {
 		h.failureDomain = []string{h.Environment}
 	}

@@ -199,7 +199,7 @@ func (r *Relay) deliver(ctx context.Context, response *forestallpb.RelayResponse
 	case m.GetAssignment() != nil:
 		as := m.GetAssignment()
 		r.keepReceipt(t.node, as.GetReceipt())
-		as.FederationCa, as.Receipt = []byte(bundles), nil
+		as.FederationCa, as.Datacenter, as.Receipt = []byte(bundles), state().DatacenterName(), nil
 		as.CrossSite = slices.DeleteFunc(as.CrossSite, func(id string) bool { _, own := state().Group(forestall.GroupID(id)); return own })
 		t.assign(as)
 	case state().Shares(group):

@@ -14,7 +14,7 @@ import (
 // shared environments, their nodes and the holds on them. warnings describe what cannot be
 // published.
 func Publish(local, log fsm.State) (commands []fsm.Command, warnings []string) {
-	self := local.ClusterID()
+	self := local.DatacenterName()
 	p := publisher{local: local, log: log, self: self, shared: map[forestall.EnvironmentID]bool{}, used: map[string]int{}, crossSite: map[string]int{}}
 	for r := range local.Resources() {
 		p.used["node "+string(r.Node)]++
@@ -178,7 +178,7 @@ func Confirm(local, log fsm.State, ids []forestall.GroupID) fsm.Federation {
 // release the group's writer from its lease.
 func Follow(local, log fsm.State) fsm.Federation {
 	f, source := local.Federation().Clone(), log.Federation()
-	if source.ID != f.ID || log.Index() < f.Synced || source.Datacenter(local.ClusterID()) == nil {
+	if source.ID != f.ID || log.Index() < f.Synced || source.Datacenter(local.DatacenterName()) == nil {
 		return f
 	}
 	shared := slices.Concat(f.InTransit(), source.InTransit())

@@ -1,7 +1,7 @@
 // Package wan connects the servers of federated datacenters. Its protocols share the
 // server's TLS port and are selected by ALPN. Each peer is verified against the trust
-// bundle of the datacenter that its certificate names, so one datacenter's CA cannot
-// vouch for another's servers.
+// bundles of the datacenters whose cluster its certificate names, and belongs to the one that
+// verifies it. So one datacenter's CA cannot vouch for another's servers.
 package wan
 
 import (
@@ -42,14 +42,37 @@ const dialTimeout = 3 * time.Second
 // fields before use. It is safe for concurrent use.
 type Network struct {
 	Certificate func() *tls.Certificate
-	// Bundle returns the PEM trust bundle of a member, or "" for any other name.
-	Bundle func(datacenter string) string
-	Dial   func(ctx context.Context, network, address string) (net.Conn, error)
+	// Sites returns the members whose cluster has the given name.
+	Sites func(cluster string) []Site
+	Dial  func(ctx context.Context, network, address string) (net.Conn, error)
 
 	mu        sync.Mutex // guards all below
 	listeners map[string]*Listener
 	clients   map[target]*grpc.ClientConn
 	closed    bool
+}
+
+// Site is a member of the federation.
+type Site struct {
+	Name   string
+	Bundle string // PEM
+}
+
+// siteOf returns the datacenter of the server with a certificate. It returns "" unless exactly one vouches for it.
+func (n *Network) siteOf(leaf *x509.Certificate) (name string) {
+	id, err := tlsx.CertificateIdentity(leaf)
+	if err != nil || id.Role != tlsx.RoleServer {
+		return ""
+	}
+	for _, s := range n.Sites(id.Cluster) {
+		if tlsx.VerifyPeer(leaf, s.Bundle) == nil {
+			if name != "" {
+				return ""
+			}
+			name = s.Name
+		}
+	}
+	return name
 }
 
 // target identifies a service. An empty datacenter accepts any member.
@@ -64,8 +87,14 @@ func (*Network) Protocols() []string {
 func (n *Network) TLS() *tls.Config { return n.config("", n.Protocols()...) }
 
 func (n *Network) config(datacenter string, protocols ...string) *tls.Config {
-	return tlsx.FederationConfig(n.Certificate, n.Bundle, func(id tlsx.Identity, _ *x509.Certificate) bool {
-		return id.Role == tlsx.RoleServer && (datacenter == "" || datacenter == id.Cluster)
+	return tlsx.FederationConfig(n.Certificate, func(id tlsx.Identity, leaf *x509.Certificate) error {
+		switch site := n.siteOf(leaf); {
+		case site == "":
+			return fmt.Errorf("%s is not a server of a member of the federation", id)
+		case datacenter != "" && site != datacenter:
+			return fmt.Errorf("unexpected peer %s of datacenter %s", id, site)
+		}
+		return nil
 	}, protocols...)
 }
 
@@ -75,11 +104,11 @@ func (n *Network) Serve(c *tls.Conn) {
 	n.mu.Lock()
 	l := n.listeners[state.NegotiatedProtocol]
 	n.mu.Unlock()
-	id, err := tlsx.CertificateIdentity(state.PeerCertificates[0])
-	if err != nil || l == nil || l.name != state.ServerName {
+	site := n.siteOf(state.PeerCertificates[0])
+	if site == "" || l == nil || l.name != state.ServerName {
 		return
 	}
-	accepted := l.own(c, id.Cluster)
+	accepted := l.own(c, site)
 	select {
 	case l.queue <- accepted:
 		<-accepted.closed

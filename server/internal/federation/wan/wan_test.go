@@ -41,10 +41,10 @@ func TestRaftAcceptsOnlyMembersOfTheSameGeneration(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			cas := map[string]*tlsx.CA{"east": must(tlsx.NewCA("east")), "west": must(tlsx.NewCA("west")), "north": must(tlsx.NewCA("west"))}
-			bundle := func(name string) string { return string(cas[name].CertificatePEM()) }
+			bundle := func(name string) []Site { return []Site{{name, string(cas[name].CertificatePEM())}} }
 			hosts := memnet.New(1)
-			east := &Network{Certificate: certificate(cas["east"], tlsx.RoleServer), Bundle: bundle}
-			west := &Network{Certificate: certificate(cas[c.ca], c.role), Bundle: bundle, Dial: hosts.Host("west").DialContext}
+			east := &Network{Certificate: certificate(cas["east"], tlsx.RoleServer), Sites: bundle}
+			west := &Network{Certificate: certificate(cas[c.ca], c.role), Sites: bundle, Dial: hosts.Host("west").DialContext}
 			port := must(hosts.Host("east").Listen(1))
 			server, client := east.Raft("1", ParseMember("east/s1/a")), west.Raft(c.generation, Member{})
 			defer port.Close()
