@@ -9,9 +9,11 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"sync"
 
+	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/internal/host/portlock"
 	"github.com/forestall/forestall/internal/host/procset"
@@ -34,34 +36,38 @@ const firstPort, lastPort = 20000, 32767
 // of the resource's directory for a port that no other resource on this host has
 // reserved. If the spec uses ${metrics_port}, the same applies to the next port.
 func FreePort(ref drivers.Ref, spec, had int) (int, error) {
-	count := 1
+	needed, extra := []int{0}, 0 // offsets from the port
 	if ref.Spec.Process.NamesMetricsPort() {
-		count = 2
+		needed = append(needed, 1)
 	}
-	taken := func(first int) (port int, err error) {
-		for port = first; port < first+count; port++ {
-			if err := free(ref.Host, port); err != nil {
-				return port, err
+	if ref.Spec.Redis != nil { // a second port that is in use must not keep a server down
+		extra = forestall.RedisTLSPortOffset
+	}
+	taken := func(first int, offsets []int) (port int, err error) {
+		for _, offset := range offsets {
+			if err := free(ref.Host, first+offset); err != nil {
+				return first + offset, err
 			}
 		}
 		return 0, nil
 	}
+	wanted := slices.Compact(append(slices.Clip(needed), max(extra, len(needed)-1)))
 	if want := cmp.Or(spec, had); want != 0 {
-		if port, err := taken(want); err != nil {
+		if port, err := taken(want, needed); err != nil {
 			return 0, fmt.Errorf("port %d is not available; stop %s or configure another port: %w", port, userOf(port), err)
 		}
-		reserve(ref.Dir, want, count) // a configured or recorded port is used even if it is reserved
+		_ = reserve(ref.Dir, want, wanted) || reserve(ref.Dir, want, needed) // a configured or recorded port is used even if it is reserved
 		return want, nil
 	}
 	h := fnv.New32a()
 	fmt.Fprint(h, ref.Dir)
-	const n = lastPort - firstPort + 1
+	n := uint32(lastPort - firstPort + 1 - extra)
 	for i := range uint32(1000) {
 		port := firstPort + int((h.Sum32()+i*7919)%n)
-		if port+count-1 > lastPort || !reserve(ref.Dir, port, count) {
+		if port+slices.Max(wanted) > lastPort || !reserve(ref.Dir, port, wanted) {
 			continue
 		}
-		if _, err := taken(port); err == nil {
+		if _, err := taken(port, wanted); err == nil {
 			return port, nil
 		}
 	}
@@ -87,16 +93,16 @@ var reservations = struct {
 
 type reservation struct {
 	port    int
-	release []func() // one for each consecutive port
+	release []func() // one for each port
 }
 
-// reserve reserves count ports from port on for the resource in dir, replacing its previous reservation. It
+// reserve reserves the ports at the given offsets from port for the resource in dir, replacing its previous reservation. It
 // returns false if another resource holds one of them. It also releases the ports of removed
 // resources.
-func reserve(dir string, port, count int) bool {
+func reserve(dir string, port int, offsets []int) bool {
 	reservations.Lock()
 	defer reservations.Unlock()
-	if r := reservations.byDir[dir]; r.port == port && len(r.release) == count {
+	if r := reservations.byDir[dir]; r.port == port && len(r.release) == len(offsets) {
 		return true
 	}
 	for other, r := range reservations.byDir {
@@ -107,7 +113,7 @@ func reserve(dir string, port, count int) bool {
 			delete(reservations.byDir, other)
 		}
 	}
-	for i := range count {
+	for _, i := range offsets {
 		release, ok := portlock.Reserve(port + i)
 		if !ok {
 			return false

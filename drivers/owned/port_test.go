@@ -57,7 +57,7 @@ func TestFreePortIsReservedUntilResourceIsRemoved(t *testing.T) {
 func TestFreePortReservesMetricsPort(t *testing.T) {
 	ref := drivers.Ref{Host: "127.0.0.1", Dir: t.TempDir()}
 	ref.Spec.Process = &forestall.ProcessSpec{Env: map[string]string{"METRICS": ":${metrics_port}"}}
-	if port, err := FreePort(ref, 0, 0); err != nil || reserve(t.TempDir(), port+1, 1) {
+	if port, err := FreePort(ref, 0, 0); err != nil || reserve(t.TempDir(), port+1, []int{0}) {
 		t.Errorf("the port after %d is not reserved: %v", port, err)
 	}
 }

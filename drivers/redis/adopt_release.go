@@ -120,7 +120,7 @@ func restoreReplicationLogin(ctx context.Context, ref drivers.Ref, r record, c *
 	former := r.Adopted.Settings["masteruser"]
 	name := cmp.Or(former, "default")
 	if r.Source != "" {
-		if source, err := dialMember(ctx, ref, r.Source); err == nil {
+		if source, err := dialAdopted(ctx, ref, r.Source); err == nil {
 			defer source.Close()
 			if !permits(ctx, source, name, "PSYNC", "?", "-1") {
 				return nil

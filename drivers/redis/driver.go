@@ -28,7 +28,6 @@ import (
 	"github.com/forestall/forestall/drivers/internal/contain"
 	"github.com/forestall/forestall/drivers/internal/dispose"
 	"github.com/forestall/forestall/drivers/owned"
-	"github.com/forestall/forestall/internal/db/redislogin"
 	"github.com/forestall/forestall/internal/db/resp"
 )
 
@@ -50,6 +49,7 @@ type Driver struct {
 	syncs    sync.Map // resource directory to syncAttempts
 	drifts   sync.Map // resource directory to drift
 	reached  sync.Map // the addresses of the replicas that have passed reachReplicas
+	missed   sync.Map // replica address to the time of its first failure in reachReplicas
 	pointing sync.Map // resource directory to the last error of repoint
 
 	testWrites sync.Map // resource directory to *background.Check
@@ -173,14 +173,6 @@ func (d *Driver) provision(ctx context.Context, ref drivers.Ref, r *record) (sta
 		return s, err
 	}
 	return s, r.change(p, func(r *record) { r.Unused, r.Kept = false, nil })
-}
-
-func dialMember(ctx context.Context, ref drivers.Ref, address string) (*resp.Conn, error) {
-	secret, err := password(ref.Spec.Redis.PasswordFile)
-	if err != nil {
-		return nil, err
-	}
-	return redislogin.Dial(ctx, ref.Spec.Redis.TLS, address, adminUser, secret)
 }
 
 // Activate implements drivers.Driver. When it returns, the server accepts writes and

@@ -122,6 +122,8 @@ func sourceError(address string, err error) error {
 	switch kind := resp.Kind(err); {
 	case errors.Is(err, resp.ErrMaxClients):
 		remedy = "raise maxclients in redis.settings, or close connections to the primary"
+	case errors.Is(err, redislogin.ErrTLSPort):
+		remedy = "" // the error has it
 	case errors.Is(err, redislogin.ErrCertificate):
 		cause, remedy = forestall.RepairConfiguration, "correct the files of redis.tls on both nodes"
 	case kind == "WRONGPASS", kind == "NOAUTH", kind == "NOPERM", errors.As(err, &file), errors.Is(err, forestall.ErrInvalid):

@@ -35,6 +35,8 @@ type record struct {
 	Source string `json:"source,omitempty"` // address that the server replicates from
 	// Via is the address of the source's TLS port, with redis.replication_tls.
 	Via string `json:"via,omitempty"`
+	// PairedPorts is true if the server has only ever used forestall.RedisTLSPort as its second port.
+	PairedPorts bool `json:"paired_ports,omitempty"`
 	// Final is the position at which a primary shut down gracefully. It is stored because
 	// Redis resets its offset at a restart.
 	Final forestall.Position `json:"final,omitzero"`

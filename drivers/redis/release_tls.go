@@ -67,7 +67,7 @@ func releaseTLS(ctx context.Context, ref drivers.Ref, p resourceDir, r record) (
 	}
 	port, needed := "0", r.Writer || r.Source != "" && r.Via != ""
 	if r.Writer && (ref.Spec.Redis.Port != 0 || r.Adopted != nil) {
-		port = strconv.Itoa(r.Port + tlsPortOffset)
+		port = strconv.Itoa(forestall.RedisTLSPort(r.Port))
 	}
 	_ = onServer(ctx, ref, p, func(ctx context.Context, c *resp.Conn) error {
 		s, err := queryState(ctx, c)

@@ -12,21 +12,20 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/internal/issued"
 	"github.com/forestall/forestall/drivers/internal/prereq"
 	"github.com/forestall/forestall/drivers/owned"
+	"github.com/forestall/forestall/internal/db/redislogin"
 	"github.com/forestall/forestall/internal/db/resp"
 	"github.com/forestall/forestall/internal/lazyregexp"
 )
 
-// With redis.replication_tls, a server has a second port for its replicas. The driver opens it at run time
+// With redis.replication_tls, a server has a second port for all connections from other nodes. The driver opens it at run time
 // and keeps it out of redis.conf, so that a missing certificate or a port in use never keeps a server down.
-
-// tlsPortOffset is added to a configured port, so that firewalls can admit the second one.
-const tlsPortOffset = 10000
 
 const pairPrefix = "issued-"
 
@@ -34,8 +33,8 @@ func replicatesOverTLS(ref drivers.Ref) bool {
 	return ref.Spec.Redis.ReplicationTLS == forestall.TLSIssued
 }
 
-// CheckIssuedTLS returns why a new group on this node cannot get redis.replication_tls: issued by default.
-func (*Driver) CheckIssuedTLS(_ context.Context, _ forestall.NodeID, _ string, spec forestall.GroupSpec) error {
+// CheckIssuedTLS returns why a group on this node cannot get redis.replication_tls: issued by default.
+func (*Driver) CheckIssuedTLS(_ context.Context, _ forestall.NodeID, _ string, spec forestall.GroupSpec, _ []int) error {
 	return issued.CheckProgram(spec.Redis.Server)
 }
 
@@ -50,8 +49,8 @@ func applyReplicationTLS(ctx context.Context, ref drivers.Ref, r record, c *resp
 	case len(current) == 0:
 		err = fmt.Errorf("%s was built without TLS; install another build, or use the value disable", ref.Spec.Redis.Server)
 	default:
-		if err = loadIssuedPair(ctx, ref, c, asText(current["tls-cert-file"])); err == nil && asText(current["tls-port"]) == "0" {
-			err = openTLSPort(ctx, ref, r, c)
+		if err = loadIssuedPair(ctx, ref, c, asText(current["tls-cert-file"])); err == nil {
+			err = openTLSPort(ctx, r, c, asText(current["tls-port"]))
 		}
 	}
 	return prereq.Field("redis.replication_tls", err)
@@ -61,7 +60,9 @@ func (d *Driver) reloadReplicationTLS(ctx context.Context, ref drivers.Ref, p re
 	ctx, cancel := context.WithTimeout(ctx, 5*queryTimeout)
 	defer cancel()
 	c, err := connectLocal(ctx, ref, p)
-	if err != nil {
+	if err != nil && replicatesOverTLS(ref) && !hasIssuedPair(p) {
+		return prereq.Field("redis.replication_tls", fmt.Errorf("the server has not loaded the node's certificate: %w", err))
+	} else if err != nil {
 		return nil // Monitor reports a server that does not respond
 	}
 	defer c.Close()
@@ -74,6 +75,9 @@ func (d *Driver) reloadReplicationTLS(ctx context.Context, ref drivers.Ref, p re
 	return prereq.Field("redis.replication_tls", d.reachReplicas(ctx, ref, c))
 }
 
+// tlsPortGrace is the time that a replica has to load a changed spec after its primary.
+const tlsPortGrace = 4 * time.Second
+
 // reachReplicas checks once that a primary can connect to the second port of each replica. It will need
 // that port after a move, and nothing else uses it before.
 func (d *Driver) reachReplicas(ctx context.Context, ref drivers.Ref, c *resp.Conn) error {
@@ -84,34 +88,43 @@ func (d *Driver) reachReplicas(ctx context.Context, ref drivers.Ref, c *resp.Con
 			continue
 		}
 		replica, err := dialMember(ctx, ref, address)
-		if err != nil {
-			continue // its probes report that
+		if errors.Is(err, redislogin.ErrTLSPort) {
+			if since, _ := d.missed.LoadOrStore(address, time.Now()); time.Since(since.(time.Time)) >= tlsPortGrace {
+				return fmt.Errorf("the group would have no replica after a move: %w", err)
+			}
+		} else if err == nil { // its probes report other errors
+			replica.Close()
+			d.reached.Store(address, nil)
 		}
-		second, err := upstream{conn: replica, address: address}.replicationAddress(ctx, ref)
-		if replica.Close(); err != nil {
-			continue
-		}
-		conn, err := (&net.Dialer{Timeout: 2 * queryTimeout}).DialContext(ctx, "tcp", second)
-		if err != nil {
-			return fmt.Errorf("open the replica's TLS port between the nodes, or the group has no replica after a move: %w", err)
-		}
-		d.reached.Store(address, conn.Close())
 	}
 	return nil
 }
 
 var replicaAddress = lazyregexp.New(`(?m)^slave\d+:ip=([^,]+),port=(\d+),`)
 
+// issuedPair returns the node's certificate and key, and the name of a server's copy of them.
+func issuedPair(p resourceDir) (name string, pair []byte, _ error) {
+	from := issued.WorkloadOf(p.Place)
+	pair, err := issued.Pair(from)
+	roots, unreadable := os.ReadFile(from.CAFile())
+	return pairPrefix + shortHash(string(pair)+string(roots)) + ".pem", pair, cmp.Or(err, unreadable)
+}
+
+// hasIssuedPair reports whether the current copy is the only one, as it is once the server has loaded it.
+func hasIssuedPair(p resourceDir) bool {
+	name, _, _ := issuedPair(p)
+	copies, _ := filepath.Glob(filepath.Join(p.Run(), pairPrefix+"*.pem"))
+	return len(copies) == 0 || len(copies) == 1 && filepath.Base(copies[0]) == name
+}
+
 // loadIssuedPair makes the server read the node's certificate and CAs. The name of its copy changes with
 // both, so the server's setting shows what it has loaded.
 func loadIssuedPair(ctx context.Context, ref drivers.Ref, c *resp.Conn, loaded string) error {
 	p := dirOf(ref.Dir)
 	from := issued.WorkloadOf(p.Place)
-	pair, err := issued.Pair(from)
-	roots, unreadable := os.ReadFile(from.CAFile())
-	name := pairPrefix + shortHash(string(pair)+string(roots)) + ".pem"
+	name, pair, err := issuedPair(p)
 	file := filepath.Join(p.Run(), name)
-	if err = cmp.Or(err, unreadable); err != nil || file == loaded {
+	if err != nil || file == loaded {
 		return err
 	}
 	a, err := owned.AccountOf(ref.Spec.Redis.OSUser, defaultOSUser)
@@ -130,17 +143,18 @@ func loadIssuedPair(ctx context.Context, ref drivers.Ref, c *resp.Conn, loaded s
 	return err
 }
 
-func openTLSPort(ctx context.Context, ref drivers.Ref, r record, c *resp.Conn) error {
-	listen := func(port int) error { return run(ctx, c, []string{"CONFIG", "SET", "tls-port", strconv.Itoa(port)}) }
-	if configured := ref.Spec.Redis.Port != 0 || r.Adopted != nil; configured && listen(r.Port+tlsPortOffset) == nil {
+// openTLSPort moves the second port to where other nodes expect it. An instance from before 0.6.0 may have
+// another one, which it keeps if that fails.
+func openTLSPort(ctx context.Context, r record, c *resp.Conn, current string) error {
+	port := strconv.Itoa(forestall.RedisTLSPort(r.Port))
+	if port == current {
 		return nil
 	}
-	ref.Dir = dirOf(ref.Dir).Run() // the resource's own directory holds the reservation of its first port
-	port, err := owned.FreePort(ref, 0, 0)
-	if err != nil {
-		return err
+	err := run(ctx, c, []string{"CONFIG", "SET", "tls-port", port})
+	if err != nil && (current == "0" || r.PairedPorts) {
+		return fmt.Errorf("port %s is needed for TLS; stop the process that uses it, or set another redis.port: %w", port, err)
 	}
-	return listen(port)
+	return nil
 }
 
 // closeTLSPort restores the defaults if Forestall created the certificate loaded. Open connections continue.
@@ -164,6 +178,35 @@ func (u upstream) replicationAddress(ctx context.Context, ref drivers.Ref) (stri
 		err = errors.New("it has no TLS port for replicas yet")
 	}
 	return net.JoinHostPort(host, port), sourceError(u.address, err)
+}
+
+// dialMember logs in to another server of the group.
+func dialMember(ctx context.Context, ref drivers.Ref, address string) (*resp.Conn, error) {
+	return dialMemberOr(ctx, ref, address, func() bool {
+		// Before 0.6.0, a second port could be anywhere, and only a login on the first one reveals it.
+		r, err := stateFile.Read(dirOf(ref.Dir).Place)
+		chosen := ref.Spec.Redis.Port == 0 || r.Via != "" && r.Via != forestall.RedisTLSAddress(r.Source)
+		return err == nil && r.Port != 0 && !r.PairedPorts && chosen
+	})
+}
+
+// dialAdopted is like dialMember for a server whose replicas log in without TLS, before its adoption or after its release.
+func dialAdopted(ctx context.Context, ref drivers.Ref, address string) (*resp.Conn, error) {
+	return dialMemberOr(ctx, ref, address, func() bool { return true })
+}
+
+func dialMemberOr(ctx context.Context, ref drivers.Ref, address string, unencrypted func() bool) (*resp.Conn, error) {
+	secret, err := password(ref.Spec.Redis.PasswordFile)
+	if err != nil {
+		return nil, err
+	}
+	if replicatesOverTLS(ref) {
+		c, err := redislogin.DialIssued(ctx, issued.WorkloadOf(dirOf(ref.Dir).Place).CAFile(), address, adminUser, secret)
+		if !errors.Is(err, redislogin.ErrTLSPort) || !unencrypted() {
+			return c, err
+		}
+	}
+	return redislogin.Dial(ctx, ref.Spec.Redis.TLS, address, adminUser, secret)
 }
 
 // verifySource checks the certificate at a source's TLS port. Redis itself checks the issuer, but not the address.

@@ -26,6 +26,7 @@ import (
 	"github.com/forestall/forestall/internal/db/redislogin"
 	"github.com/forestall/forestall/internal/db/resp"
 	"github.com/forestall/forestall/internal/file/durable"
+	"github.com/forestall/forestall/internal/file/textfile"
 	"github.com/forestall/forestall/internal/host/procset"
 )
 
@@ -110,7 +111,7 @@ func Stop(ctx context.Context, dir string) error {
 
 // password reads a password file, which must hold one line of printable ASCII.
 func password(path string) (string, error) {
-	b, err := os.ReadFile(path)
+	b, err := textfile.ReadBytes(path)
 	if err != nil {
 		return "", fmt.Errorf("read the password: %w", err)
 	}
@@ -273,6 +274,7 @@ func (d *Driver) start(ctx context.Context, ref drivers.Ref, p resourceDir, r *r
 			return err
 		}
 		if err := r.change(p, func(r *record) {
+			r.PairedPorts = r.PairedPorts || r.Port == 0
 			r.Port, r.Server, r.Started, r.MaxMemory = port, ref.Spec.Redis.Server, nil, ""
 			r.AgentPassword = cmp.Or(r.AgentPassword, rand.Text())
 		}); err != nil {

@@ -171,7 +171,7 @@ func (in *inspection) checkRole(ctx context.Context, info map[string]string, rep
 	case replica && info["master_link_status"] != "up":
 		in.block("the replica is not connected to its primary: repair replication, or stop it and remove it from redis.adopt_replicas")
 	case in.ref.Source != "":
-		source, err := dialMember(ctx, in.ref, in.ref.Source)
+		source, err := dialAdopted(ctx, in.ref, in.ref.Source)
 		if err != nil {
 			in.block("cannot log in to the primary %s (%v): use the same redis.password_file on all nodes", in.ref.Source, err)
 			return

@@ -3,6 +3,7 @@ package proxy
 import (
 	"bytes"
 	"context"
+	"crypto/tls"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -106,6 +107,9 @@ func (rt *route) servePostgres(ctx context.Context, raw net.Conn) {
 		rt.cancel(ctx, h)
 		client.Close()
 		return
+	}
+	if _, secure := client.(*tls.Conn); !secure && !spec.IsLoopback() {
+		defer rt.tls.unencrypted.add(client, h.params["user"])()
 	}
 	if rt.p.cfg.ReadOnly {
 		h.makeReadOnly()

@@ -11,7 +11,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"os"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -32,6 +31,7 @@ type routeTLS struct {
 	certificate fileCache[*tls.Certificate]
 	backend     fileCache[*tls.Config]
 	handshakes  handshakes
+	unencrypted unencryptedClients
 	checking    atomic.Bool           // checkTLSFiles is running
 	checked     atomic.Pointer[error] // its last result
 
@@ -63,7 +63,7 @@ func (c *fileCache[T]) get(parse func([]byte) (T, error), paths ...string) (T, e
 func (c *fileCache[T]) reload(parse func([]byte) (T, error), paths []string) error {
 	var content []byte
 	for _, path := range paths {
-		data, err := os.ReadFile(path)
+		data, err := textfile.ReadBytes(path)
 		if err != nil {
 			return err
 		}
@@ -178,8 +178,11 @@ func (e *encrypted) CloseWrite() error { return e.tls.CloseWrite() }
 // dialBackend connects to an endpoint, with a PROXY protocol header and TLS if the route
 // requires them.
 func (rt *route) dialBackend(ctx context.Context, address string) (net.Conn, error) {
-	raw, err := rt.dialAllowed(ctx, address)
 	l := rt.spec().Listen
+	if l.Protocol == forestall.ProtocolRedisTLS {
+		address, l.BackendTLS = forestall.RedisTLSAddress(address), forestall.BackendTLSVerifyFull
+	}
+	raw, err := rt.dialAllowed(ctx, address)
 	if err == nil {
 		err = proxyproto.Send(raw, l.ProxyProtocol, originOf(ctx).Header)
 	}

@@ -25,8 +25,9 @@ var (
 // readStartup reads a client's first message. With listen.tls terminate, it returns the
 // decrypted connection and accepts only cancel requests without TLS.
 func (rt *route) readStartup(ctx context.Context, client net.Conn, mode string) (net.Conn, hello, error) {
-	h, err := readHello(client, mode == forestall.TLSPass || mode == forestall.TLSTerminate)
-	if mode != forestall.TLSTerminate {
+	terminates := mode == forestall.TLSTerminate || mode == forestall.TLSOffer && !rt.tls.unencrypted.declines(client)
+	h, err := readHello(client, mode == forestall.TLSPass || terminates)
+	if !terminates {
 		return client, h, err
 	}
 	if h.passthrough && binary.BigEndian.Uint32(h.raw[4:]) == helloGSS {
@@ -37,6 +38,8 @@ func (rt *route) readStartup(ctx context.Context, client net.Conn, mode string) 
 	switch {
 	case err != nil || h.cancel != nil:
 		return client, h, err
+	case !h.passthrough && mode == forestall.TLSOffer:
+		return client, h, nil
 	case !h.passthrough:
 		rt.p.refused.WithLabelValues(string(rt.group), "tls").Inc()
 		_, err = client.Write(fatal("28000", "the Forestall router requires TLS for this database; connect with sslmode=require or stronger"))
@@ -105,6 +108,9 @@ func (s *session) bridgeLogin(ctx context.Context, l *link) (err error) {
 	}
 	reply, err := readMessage(s.client)
 	if err != nil || reply[0] != 'p' {
+		if s.rt.spec().Listen.TLS == forestall.TLSOffer { // it may know only SCRAM, with which it worked before
+			s.rt.tls.unencrypted.decline(s.client)
+		}
 		return cmp.Or(err, errProtocol)
 	}
 	password, _, _ := cutText(reply[5:])

@@ -49,7 +49,7 @@ func Served(ctx context.Context, host string, port int, begin func(net.Conn) (bo
 		}
 	}
 	if err != nil {
-		return nil, fmt.Errorf("the server to adopt cannot be checked: %w", err)
+		return nil, fmt.Errorf("the server cannot be checked: %w", err)
 	}
 	defer conn.Close()
 	if err := conn.SetDeadline(time.Now().Add(within)); err != nil {
@@ -69,4 +69,4 @@ func Served(ctx context.Context, host string, port int, begin func(net.Conn) (bo
 }
 
 // ErrOwnCertificate means that clients may verify the certificate that an issued one would replace.
-var ErrOwnCertificate = errors.New("the server to adopt has a certificate of its own")
+var ErrOwnCertificate = errors.New("the server has a certificate of its own, which clients may verify")
