@@ -10,6 +10,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -52,21 +53,67 @@ func (s *server) installCertificate() ([]byte, error) {
 	}
 	pair, err := issued.Install(issued.WorkloadOf(s.dir), s.dir.Run(), s.account)
 	if roots, unreadable := os.ReadFile(s.caFile()); err == nil && unreadable == nil && !s.r.MariaDB { // otherwise the last copy stays
-		if copied, _, _ := adoption.ReadFile(s.dir.At("run", issuerFile)); copied != string(roots) {
+		roots = append(roots, s.formerCAs()...)
+		if !bytes.Equal(s.issuers(), roots) {
 			err = s.account.Write(s.dir.Run(), issuerFile, roots)
 		}
 	}
 	return pair, prereq.Field("mysql.tls", err)
 }
 
+// issuers returns the content of issuerFile.
+func (s *server) issuers() []byte {
+	text, _, _ := adoption.ReadFile(s.dir.At("run", issuerFile)) // MariaDB has none
+	return []byte(text)
+}
+
+// formerCAs returns the ssl_ca that an adopted server had. Accounts with REQUIRE X509 have their certificates from it.
+func (s *server) formerCAs() (bundle []byte) {
+	if s.r.Adopted == nil || s.r.Adopted.Displaced["ssl_ca"] == "" {
+		return nil
+	}
+	path := s.r.Adopted.Displaced["ssl_ca"]
+	if !filepath.IsAbs(path) {
+		path = filepath.Join(s.r.Adopted.Data, path)
+	}
+	_ = prereq.AsAccount(s.account, func() (err error) { // without it, those accounts could not log in before either
+		bundle, err = os.ReadFile(path)
+		return err
+	})
+	return bundle
+}
+
+// restoreOwnCertificate makes an adopted server load the files that an issued certificate has displaced.
+func (s *server) restoreOwnCertificate(ctx context.Context, current map[string]string) error {
+	if !isIssuedFile(current["ssl_cert"]) {
+		return nil
+	}
+	own := s.r.Adopted.Displaced
+	if err := s.ensure(ctx, setting{"ssl_cert", own["ssl_cert"]}, setting{"ssl_key", own["ssl_key"]}, setting{"ssl_ca", own["ssl_ca"]}); err != nil {
+		return err
+	}
+	return s.reloadTLS(ctx, []string{"ssl_cert"})
+}
+
 // loadCertificate makes the running server present the node's current certificate to new connections.
 func (s *server) loadCertificate(ctx context.Context, p *process) ([]forestall.PendingChange, error) {
-	pair, err := s.installCertificate()
-	if pair == nil || err != nil {
-		return nil, err
+	if !s.usesIssued() && (s.r.Adopted == nil || s.r.Adopted.Displaced["ssl_cert"] == "") {
+		return nil, nil
 	}
 	current, err := s.variables(ctx)
-	digest, loaded := sha256.Sum256(pair), p.certificate.Load()
+	if err != nil {
+		return nil, err
+	}
+	if !s.usesIssued() {
+		return nil, prereq.Field("mysql.tls", s.restoreOwnCertificate(ctx, current))
+	}
+	if !s.r.MariaDB {
+		if err := s.rememberOwnCertificate(current); err != nil {
+			return nil, err
+		}
+	}
+	pair, err := s.installCertificate()
+	digest, loaded := sha256.Sum256(slices.Concat(pair, s.issuers())), p.certificate.Load()
 	var differing []setting
 	for name, path := range s.tlsFiles() {
 		if current[name] != path {
@@ -82,10 +129,7 @@ func (s *server) loadCertificate(ctx context.Context, p *process) ([]forestall.P
 	case s.r.MariaDB:
 		err = s.exec(ctx, "FLUSH LOCAL SSL")
 	default:
-		if err = s.rememberOwnCertificate(current); err == nil {
-			err = s.ensure(ctx, differing...)
-		}
-		if err == nil {
+		if err = s.ensure(ctx, differing...); err == nil {
 			err = s.reloadTLS(ctx, []string{"ssl_cert"})
 		}
 	}
@@ -127,17 +171,20 @@ func (s *server) stopVerifying(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// CheckIssuedTLS returns why a new group on this node cannot get mysql.tls: issued by default.
-func (*Driver) CheckIssuedTLS(ctx context.Context, node forestall.NodeID, host string, spec forestall.GroupSpec) error {
+// CheckIssuedTLS returns why a group on this node cannot get mysql.tls: issued by default.
+func (*Driver) CheckIssuedTLS(ctx context.Context, node forestall.NodeID, host string, spec forestall.GroupSpec, running []int) error {
+	managed := len(running) > 0 // its clients may verify even a generated certificate, and no operator is there to be warned
 	for _, target := range append(slices.Clip(spec.MySQL.AdoptReplicas), *cmp.Or(spec.MySQL.Adopt, new(forestall.MySQLAdoptSpec))) {
-		if target.Node != node {
-			continue
+		if target.Node == node && !managed {
+			running = append(slices.Clip(running), target.Port)
 		}
-		served, err := issued.Served(ctx, host, target.Port, requestTLS)
+	}
+	for _, port := range running {
+		served, err := issued.Served(ctx, host, port, requestTLS)
 		if err != nil {
 			return err
 		}
-		if served != nil && !strings.HasSuffix(served.Subject.CommonName, "_Auto_Generated_Server_Certificate") {
+		if served != nil && (managed || !strings.HasSuffix(served.Subject.CommonName, "_Auto_Generated_Server_Certificate")) {
 			return issued.ErrOwnCertificate
 		}
 	}
@@ -161,11 +208,11 @@ func requestTLS(conn net.Conn) (bool, error) {
 	version, rest, _ := bytes.Cut(greeting, []byte{0})
 	switch {
 	case len(rest) < flagsAfter+2 || !bytes.HasPrefix(version, []byte{10}):
-		return false, errors.New("the server to adopt rejects connections from its node")
+		return false, errors.New("the server rejects connections from its node")
 	case bytes.Contains(version, []byte("MariaDB")):
 		return false, errors.New("MariaDB needs a restart to get a certificate")
 	case binary.LittleEndian.Uint16(rest[flagsAfter:])&ssl == 0:
-		return false, errors.New("the server to adopt has TLS turned off")
+		return false, errors.New("the server has TLS turned off")
 	}
 	request := append(make([]byte, 0, 36), 32, 0, 0, 1) // its length and sequence number
 	_, err := conn.Write(binary.LittleEndian.AppendUint32(request, protocol41|ssl)[:36])
