@@ -19,7 +19,7 @@ type tlsRouter interface {
 func (a *Agent) newCertificates() *certificates.Inventory {
 	return certificates.New(certificates.Config{
 		File: a.dir.Path(expiry.RenewalsFile), Own: a.ownCertificates, Assignment: a.assignments.Current, Handshakes: a.prober.Handshakes,
-		PermitFile: a.cfg.allowPolicy().PermitFile, Log: a.log,
+		PermitFile: a.cfg.PermitFile, Log: a.log,
 		DataDir: func(as assignment.Assigned) string {
 			data, _ := drivers.Layout(a.dir.Resource(as.Resource.ID), as.Spec)
 			return cmp.Or(a.watchers.DataDir(as.Resource.ID), data)

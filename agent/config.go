@@ -96,9 +96,12 @@ type Config struct {
 	// for forestall backtest. Default: nothing is recorded.
 	Record forestall.Duration `json:"record,omitempty"`
 	// WorkloadUser is the user that runs services, exec probes and password commands
-	// unless a spec names another. When it is set, specs cannot name root unless
-	// allow.users lists it. Default: the agent's user.
+	// unless a spec names another. With root, the defaults of the allow lists allow everything.
+	// Default: forestall-workload, or nobody if that user does not exist. An agent that is not
+	// root uses its own user.
 	WorkloadUser string `json:"workload_user,omitempty"`
+	// Defaults is nil unless the agent runs as root.
+	Defaults *SafeDefaults `json:"-"`
 	// Allow restricts the programs, users, files, units and addresses that group specs may
 	// use.
 	Allow Allow `json:"allow,omitzero"`

@@ -4,9 +4,10 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
+	"net"
 	"os"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
@@ -27,7 +28,12 @@ func (a *Agent) describeHost(ctx context.Context, q discovered.Query) (inv disco
 		if obstacle := a.checkIssuedTLS(ctx, *q.IssuedTLS); obstacle != nil {
 			inv.TLSObstacle = obstacle.Error()
 		}
-		return inv, nil
+	}
+	if q.Review != nil {
+		inv.Reviewed, err = a.review(ctx, *q.Review)
+	}
+	if q.IssuedTLS != nil || q.Review != nil {
+		return inv, err
 	}
 	if q.Pull != nil {
 		inv.Image, err = a.resolveImage(ctx, *q.Pull)
@@ -68,18 +74,23 @@ func (a *Agent) describeHost(ctx context.Context, q discovered.Query) (inv disco
 
 // tlsChecker is a driver whose servers can use the node's workload certificate.
 type tlsChecker interface {
-	CheckIssuedTLS(ctx context.Context, node forestall.NodeID, host string, spec forestall.GroupSpec) error
+	// CheckIssuedTLS also checks the group's servers that already run on the given ports.
+	CheckIssuedTLS(ctx context.Context, node forestall.NodeID, host string, spec forestall.GroupSpec, running []int) error
 }
 
 func (a *Agent) checkIssuedTLS(ctx context.Context, spec forestall.GroupSpec) error {
 	driver, can := a.parts.Drivers[spec.Driver].(tlsChecker)
-	if !can {
-		return fmt.Errorf("the agent's driver %s does not support issued certificates", spec.Driver)
-	}
-	if spec = spec.WithDefaults(); spec.Validate() != nil || a.permit(spec) != nil {
+	if spec = spec.WithDefaults(); !can || spec.Validate() != nil || a.permit(spec) != nil {
 		return nil // the group cannot run here
 	}
-	return driver.CheckIssuedTLS(ctx, a.cfg.Node, a.cfg.Address, spec)
+	var running []int
+	for _, as := range a.assignments.Current().Own() {
+		_, text, _ := net.SplitHostPort(as.Resource.Address)
+		if port, err := strconv.Atoi(text); err == nil && as.Resource.Group == spec.ID && len(probes.Select(as.Spec, as.Resource, true)) > 0 {
+			running = append(running, port)
+		}
+	}
+	return driver.CheckIssuedTLS(ctx, a.cfg.Node, a.cfg.Address, spec, running)
 }
 
 // speaksHTTP reports whether the queried unit passes discovered.HangProbe in half of a probe's timeout. A slower

@@ -45,7 +45,7 @@ func (a *Agent) newUplink(servers *uplink.Servers) *uplink.Uplink {
 		KeptFiles:      a.keptFiles.Report,
 		Certificates:   a.certs.Report,
 		Annotate: func(r *forestallpb.Report) {
-			r.KeysVersion, r.RootWorkloads = a.keys.Version(), a.cfg.rootWorkloads()
+			r.KeysVersion, r.RootWorkloads = a.keys.Version(a.watchers.HaveLoaded), a.cfg.rootWorkloads()
 			r.Generation, _ = a.copies.Generation()
 			a.shutdown.Annotate(r)
 			if r.GetUsage() != nil {

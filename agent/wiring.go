@@ -29,6 +29,7 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/internal/net/httpauth"
+	"github.com/forestall/forestall/internal/net/tlsx"
 )
 
 func (a *Agent) newKeys() *identity.Keys {
@@ -70,7 +71,8 @@ func (a *Agent) peerConfig() peers.Config {
 
 func (a *Agent) newProber() *prober.Prober {
 	return prober.New(prober.Config{
-		Address: a.cfg.Address, Cluster: a.node.Cluster, Probes: a.parts.Probes, Permit: a.cfg.allowPolicy().PermitProbe, Resolve: a.cfg.allowPolicy().Resolve,
+		Address: a.cfg.Address, Cluster: a.node.Cluster, Probes: a.parts.Probes, Permit: a.cfg.permitProbe, Resolve: a.cfg.allowPolicy().Resolve,
+		CAFile:   tlsx.WorkloadIn(a.cfg.DataDir).CAFile(),
 		Pipeline: a.evidence, Report: a.report, Recorder: a.recorder, Log: a.log, Metrics: a.parts.Metrics,
 		CertificateChanged: func() { a.certs.Refresh() }, // a.certs is not set yet, because it needs the prober
 	})
@@ -133,7 +135,7 @@ func (a *Agent) newSampler(unusual *evidence.Unusual, sys string) *sampler.Sampl
 func (a *Agent) newRunner(leases *lease.Keeper) (*act.Runner, error) {
 	return act.New(act.Config{
 		Node: a.cfg.Node, Host: a.cfg.Address, Drivers: a.parts.Drivers, Guardian: a.epochs, Leases: leases, Dir: a.dir.Root(),
-		Dirs: a.dir.Resource, Progress: a.onTaskUpdate, Ask: a.parts.Ask, Restrict: a.cfg.allowPolicy().Restrict, Log: a.log, Metrics: a.parts.Metrics,
+		Dirs: a.dir.Resource, Progress: a.onTaskUpdate, Ask: a.parts.Ask, Restrict: a.cfg.restrict, Log: a.log, Metrics: a.parts.Metrics,
 		Remedy: a.runRemedy, AwaitSecrets: a.secrets.Await,
 		// a.watchers is not set yet, because the watchers need the runner.
 		DataDir: func(id forestall.ResourceID) string { return a.watchers.DataDir(id) },

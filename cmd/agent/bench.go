@@ -146,6 +146,9 @@ func measure(ctx context.Context, dir string, warm, duration time.Duration, gaug
 	config := filepath.Join(dir, "agent.yaml")
 	text := fmt.Sprintf("schema: forestall.agent/v1\nnode: bench-1\naddress: 127.0.0.1\ndata_dir: %s\nservers: [%q]\njoin_token: %s\nmetrics: %q\nlog_level: warn\n",
 		filepath.Join(dir, "data"), l.Addr().String(), leader.token, metrics)
+	if os.Geteuid() == 0 {
+		text += "workload_user: root\n" // the benchmark's directory is private
+	}
 	if err := os.WriteFile(config, []byte(text), 0o600); err != nil {
 		return f, err
 	}

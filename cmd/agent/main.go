@@ -229,7 +229,7 @@ func serve(ctx context.Context, cfg agent.Config, o options, level *slog.LevelVa
 		}, log)
 	}()
 	defer func() { cancel(); <-done }()
-	if err := useWorkloadUser(cfg.WorkloadUser); err != nil {
+	if err := confine(&cfg); err != nil {
 		return err
 	}
 	snmp.Shared.StoreIn(filepath.Join(cfg.DataDir, "interfaces"), log)

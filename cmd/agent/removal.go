@@ -45,8 +45,9 @@ func openLocalNode(flags *flag.FlagSet, args []string) (n localNode, err error) 
 	if n.cfg, err = agent.Load(*file); err != nil {
 		return n, usageError{err}
 	}
+	err = confine(&n.cfg)
 	n.drivers = newDrivers(n.cfg, slog.New(slog.DiscardHandler))
-	return n, useWorkloadUser(n.cfg.WorkloadUser)
+	return n, err
 }
 
 // resources returns the resources that a driver still manages. Forestall does not run external ones.

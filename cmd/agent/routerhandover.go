@@ -70,6 +70,9 @@ func runStandIn(ctx context.Context, _ []string) error {
 	}
 	log, flush := logqueue.New(slog.New(slog.NewTextHandler(os.Stderr, nil)))
 	defer flush()
+	if err := confine(&cfg); err != nil {
+		return err
+	}
 	router := routerConfig(cfg, log.With("process", "forestall-route"))
 	return standin.Run(ctx, in, standin.Config{Router: router, Dir: controlDir(cfg.DataDir), Lock: filepath.Join(cfg.DataDir, "lock")})
 }

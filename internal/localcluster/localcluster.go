@@ -32,6 +32,8 @@ import (
 
 // Config describes the cluster that [Up] starts.
 type Config struct {
+	// Released is true if Bin has the programs of release 0.5.0 or earlier.
+	Released     bool
 	Name         string            // cluster name; default smoke
 	Bin          string            // directory of the built programs
 	Dir          string            // existing, dedicated directory for all state
@@ -218,6 +220,9 @@ func (c *Cluster) StartAgent(ctx context.Context, node, environment string) erro
 	text, err := c.AgentConfig(node, environment, t.GetSecret())
 	if err != nil {
 		return err
+	}
+	if os.Geteuid() == 0 && !c.cfg.Released && !strings.Contains(c.cfg.More[node], "workload_user") {
+		text += "workload_user: root\n" // the cluster's files are private to its user
 	}
 	p, err := c.process(node, "forestall-agent", text+c.cfg.More[node])
 	if err == nil && c.cfg.WrapAgent != nil {

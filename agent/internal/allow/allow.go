@@ -18,8 +18,8 @@ import (
 	"github.com/forestall/forestall/internal/spec/specref"
 )
 
-// Lists holds the allow lists, which agent.Allow documents. A nil list allows everything, and an
-// empty list nothing.
+// Lists holds the allow lists, which agent.Allow documents. A nil list allows everything that
+// Policy.SafeDefaults does not refuse, and an empty list nothing.
 type Lists struct {
 	Programs, Users, Files, Units, Listen, Connect []string
 	Images, Mounts                                 []string
@@ -32,6 +32,8 @@ type Policy struct {
 	Address      string // the node's host name or IP address
 	WorkloadUser string
 	Lists        Lists
+	// SafeDefaults refuses what would give a spec root, Forestall's user or its keys, unless a list allows it.
+	SafeDefaults bool
 	// Secrets is the directory of the generated secrets. Whatever the lists allow, a spec can use
 	// those of its own group and no others.
 	Secrets secrets.Dir
@@ -162,6 +164,7 @@ func (p Policy) PermitDomain(field, xml string) error {
 	if !p.Restricts() {
 		return nil
 	}
+	p.SafeDefaults = false // with them, an administrator has written the template
 	refs, err := specref.DomainRefs(field, xml)
 	if err != nil {
 		return fmt.Errorf("%s: the template is not valid domain XML: %w", field, err)
@@ -186,6 +189,9 @@ func (p Policy) permit(ref specref.Ref) error {
 		return fmt.Errorf("%s: %w: %s is one of the cluster's keys; use another file", ref.Field, forestall.ErrRefused, ref.Name)
 	case !p.allows(ref.Kind, ref.Name):
 		return fmt.Errorf("%s: %w: node %s does not allow the %s %s; %s", ref.Field, forestall.ErrRefused, p.Node, ref.Kind, ref.Name, remedy(ref))
+	}
+	if why := p.refusedByDefault(ref); why != "" {
+		return fmt.Errorf("%s: %w: node %s does not allow the %s %s, because %s; %s", ref.Field, forestall.ErrRefused, p.Node, ref.Kind, ref.Name, why, remedy(ref))
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package assignment
 
 import (
+	"cmp"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
@@ -82,6 +83,7 @@ func overlay(local, crossSite, last *forestallpb.Assignment) *forestallpb.Assign
 	}
 	m := proto.CloneOf(local)
 	m.CrossSite, m.FederationCa, m.FederationRevision = kept(last.GetCrossSite()), last.GetFederationCa(), last.GetFederationRevision()
+	m.Datacenter = cmp.Or(crossSite.GetDatacenter(), last.GetDatacenter())
 	// A cross-site assignment with revision 0 comes from the local leader, for a node that is
 	// not shared with other datacenters.
 	revision := crossSite.GetRevision()

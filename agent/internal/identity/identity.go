@@ -25,6 +25,9 @@ import (
 // File is the name of the file in the data directory that holds the Node.
 const File = "node.json"
 
+// SafeDefaultsFile exists unless the node joined before 0.6.0 and still has the allow lists' former defaults.
+const SafeDefaultsFile = "safe-defaults"
+
 // Config describes the node that joins a cluster.
 type Config struct {
 	Node        forestall.NodeID
@@ -70,7 +73,7 @@ func loadOrCreate(dir datadir.Dir, cfg Config) (Node, error) {
 			return n, fmt.Errorf("data directory %s has a certificate but no node.json: restore the file, or join again with another data_dir, because this one has the workloads' data", dir.Root())
 		}
 		n = Node{Node: cfg.Node, InstanceID: rand.Text(), Environment: cfg.Environment}
-		return n, dir.WriteJSON(File, n)
+		return n, errors.Join(durable.WriteFile(dir.Path(SafeDefaultsFile), nil, 0o600), dir.WriteJSON(File, n))
 	case err != nil:
 		return n, fmt.Errorf("read the node's identity: %w", err)
 	}

@@ -41,7 +41,7 @@ func Enroll(ctx context.Context, dataDir string, cfg Config) (_ forestall.Enviro
 		// The node name or the token's role was wrong. Remove the files that would block another
 		// attempt to join.
 		if err = errors.Join(err, os.RemoveAll(dir.Path("tls"))); isNew {
-			err = errors.Join(err, os.Remove(dir.Path(File)))
+			err = errors.Join(err, os.Remove(dir.Path(File)), os.RemoveAll(dir.Path(SafeDefaultsFile)))
 		}
 	}
 	return n.Environment, err

@@ -51,6 +51,9 @@ type Keys struct {
 
 	announced chan uint64 // the leader's version, from each acknowledgement
 	installed atomic.Uint64
+	// unloaded is the installed version until the node's databases have loaded it, and then loaded is.
+	unloaded atomic.Pointer[installation]
+	loaded   atomic.Uint64
 	// federationChanged is set when the CAs of other datacenters have been stored.
 	federationChanged atomic.Bool
 	// These CA bundles are accessed only by the Follow method.
@@ -60,8 +63,19 @@ type Keys struct {
 // NewKeys returns Keys that do nothing until Follow and RenewCertificate are called.
 func NewKeys(cfg KeysConfig) *Keys { return &Keys{cfg: cfg, announced: make(chan uint64, 1)} }
 
-// Version returns the version of the cluster's keys that is installed on this node.
-func (k *Keys) Version() uint64 { return k.installed.Load() }
+type installation struct {
+	version uint64
+	at      time.Time
+}
+
+// Version returns the version of the cluster's keys that this node and all of its databases use. A rotation waits for it.
+// haveLoaded reports whether the databases have read their files after a given time.
+func (k *Keys) Version(haveLoaded func(after time.Time) bool) uint64 {
+	if i := k.unloaded.Load(); i != nil && haveLoaded(i.at) && k.unloaded.CompareAndSwap(i, nil) {
+		k.loaded.Store(i.version)
+	}
+	return k.loaded.Load()
+}
 
 // RenewCertificate renews the node's certificate before it expires, until ctx ends.
 func (k *Keys) RenewCertificate(ctx context.Context) { k.cfg.Keeper.Renew(ctx, k.requestRenewal) }
@@ -152,6 +166,7 @@ func (k *Keys) syncKeys(ctx context.Context) error {
 		k.cfg.Keeper.Trust(ctx, r.GetCaBundle(), k.requestRenewal))
 	if err == nil {
 		k.installed.Store(r.GetVersion())
+		k.unloaded.Store(&installation{r.GetVersion(), time.Now()})
 	}
 	return err
 }

@@ -88,6 +88,9 @@ func (s *Service) UsesPrimary(id forestall.GroupID) bool {
 	return g != nil && PrimaryEpoch(g.read.Epoch) != 0
 }
 
+// Router returns the router of the read-only addresses, or nil.
+func (s *Service) Router() routing.Sink { return s.cfg.Router }
+
 // Run polls the copies and updates the router until ctx ends.
 func (s *Service) Run(ctx context.Context) {
 	var pollers workers.Set[target]

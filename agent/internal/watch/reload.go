@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/internal/spec/specref"
 )
 
 // reloadEvery is how often an unchanged spec is applied again, which picks up changes
@@ -19,6 +21,8 @@ type reloader struct {
 	checks chan statusCheck // holds at most one
 	result atomic.Pointer[reloadResult]
 	files  atomic.Uint64 // counts the announced changes of files that the spec refers to
+	// stopped is true if the latest status check found no process.
+	stopped atomic.Bool
 }
 
 // statusCheck is what the reloader needs from one status check of a running resource.
@@ -33,6 +37,7 @@ type reloadResult struct {
 	spec  []byte // encoded
 	check statusCheck
 	at    time.Time
+	began time.Time
 }
 
 // covers reports whether the last reload is recent and was made for the same status and spec,
@@ -44,7 +49,7 @@ func (r *reloadResult) covers(check statusCheck, spec []byte) bool {
 // report passes a status check to the reloader and returns the latest result. It
 // returns nil if the resource is stopped, or if a task has ended since that result.
 func (l *reloader) report(seen forestall.Observed, tasks int, spec []byte) *forestall.ConfigState {
-	switch seen.Running {
+	switch l.stopped.Store(seen.Running == "no"); seen.Running {
 	case "no":
 		return nil
 	case "yes":
@@ -75,12 +80,10 @@ func (w *Watcher) keepConfigured(ctx context.Context) {
 		}
 		as := w.assigned().Declared()
 		r := as.Resource
-		if r.Role == forestall.RoleNone || r.Phase != forestall.Steady && r.Phase != forestall.Provisioning {
-			continue // an operation is starting or stopping it
-		}
-		if last.covers(check, as.EncodedSpec()) {
+		if !isReloaded(r) || last.covers(check, as.EncodedSpec()) {
 			continue
 		}
+		began := time.Now()
 		ref := as.Ref(w.cfg.Dir, w.cfg.Address)
 		ref.InMaintenance, ref.Copies = as.InMaintenance(), as.Copies
 		state := w.cfg.Runner.Reload(ctx, w.driver, ref, check.ready && check.tasks == w.cfg.Runner.Effect(w.id).Ended)
@@ -90,7 +93,27 @@ func (w *Watcher) keepConfigured(ctx context.Context) {
 		if state.Error != "" && state.Error != last.state.Error {
 			w.cfg.Log.Error("cannot apply the group spec; the previous configuration stays in effect", "group", r.Group, "resource", w.id, "err", state.Error)
 		}
-		last = &reloadResult{state: state, spec: as.EncodedSpec(), check: check, at: time.Now()}
+		last = &reloadResult{state: state, spec: as.EncodedSpec(), check: check, at: time.Now(), began: began}
 		w.reloader.result.Store(last)
 	}
+}
+
+// isReloaded is false while an operation starts or stops r.
+func isReloaded(r forestall.Resource) bool {
+	return r.Role != forestall.RoleNone && (r.Phase == forestall.Steady || r.Phase == forestall.Provisioning)
+}
+
+// HaveLoaded reports whether each running server with an issued certificate has read its files after the given time.
+func (s *Set) HaveLoaded(after time.Time) bool {
+	for _, w := range s.running.All() {
+		as := w.assigned()
+		_, reloads := w.driver.(drivers.Reloader)
+		if !reloads || !specref.ReplicatesWithIssuedTLS(as.Spec) || !isReloaded(as.Resource) || w.reloader.stopped.Load() {
+			continue
+		}
+		if last := w.reloader.result.Load(); last == nil || !last.began.After(after) || last.state.Error != "" {
+			return false
+		}
+	}
+	return true
 }

@@ -111,11 +111,11 @@ func (r *Report) agent(ctx context.Context, d daemon, path string) {
 	if ownerOf(d.DataDir) != "0" {
 		return // an unprivileged agent runs workloads as its own user
 	}
-	switch u, err := user.Lookup(cmp.Or(d.WorkloadUser, "root")); {
+	switch u, err := user.Lookup(cmp.Or(d.WorkloadUser, "nobody")); { // the leader reports a node that still defaults to root
 	case err != nil:
 		r.Problem(Failed, "permissions", subject, "workload_user: "+err.Error(), "create the user, or correct "+path)
 	case u.Uid == "0":
-		r.Problem(Warning, "permissions", subject, "workloads run as root by default", "set workload_user in "+path)
+		r.Problem(Warning, "permissions", subject, "workloads run as root by default", "change workload_user in "+path)
 	default:
 		for dir := d.DataDir; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
 			if info, err := os.Stat(dir); err == nil && info.Mode()&0o001 == 0 && ownerOf(dir) != u.Uid {
