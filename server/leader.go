@@ -14,8 +14,11 @@ import (
 	"github.com/forestall/forestall/internal/net/tlsx"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/alerting"
+	"github.com/forestall/forestall/server/internal/backend"
+	"github.com/forestall/forestall/server/internal/hardening"
 	"github.com/forestall/forestall/server/internal/notify"
 	"github.com/forestall/forestall/server/internal/replica"
+	"github.com/forestall/forestall/server/internal/trust"
 )
 
 // lead runs the leader's work for one period of leadership of the local Raft log. ctx ends
@@ -34,7 +37,9 @@ func (s *Server) lead(ctx context.Context, term uint64) error {
 			}
 		},
 		Health: func(h *alerting.ServerHealth) {
-			h.Clocks, h.Alerts = s.members.CertainClockOffsets(), slices.Concat(s.members.Alerts(), s.replica.Agents.Alerts(), s.federation.Alerts(), s.approvals.Alerts(), notify.Alerts(s.node.State(), time.Now()), h.Alerts)
+			state, now := s.node.State(), time.Now()
+			h.Clocks, h.Alerts = s.members.CertainClockOffsets(), slices.Concat(s.members.Alerts(), s.replica.Agents.Alerts(), s.federation.Alerts(),
+				s.approvals.Alerts(), notify.Alerts(state, now), trust.Alerts(state, now), hardening.Alerts(state), h.Alerts)
 		},
 		Run: s.manageDatacenter,
 	})
@@ -50,6 +55,11 @@ func (s *Server) manageDatacenter(ctx context.Context, term uint64) error {
 	g.Go(func() error { s.gate.StoreGenerations(ctx); return nil })
 	g.Go(func() error { s.rotation.Drive(ctx); return nil })
 	g.Go(func() error { s.secrets.Maintain(ctx); return nil })
+	g.Go(func() error {
+		ask := backend.New(s.replica, backend.Config{}).Inventories
+		(&hardening.Leader{Raft: s.node, CrossSite: s.federation.State, Ask: ask, Log: s.log}).Run(ctx)
+		return nil
+	})
 	g.Go(func() error { return s.members.WatchServers(ctx) })
 	g.Go(func() error { s.monitoring.WatchCertificates(ctx, &s.replica.ServerCertificates); return nil })
 	g.Go(func() error { s.notifier.Run(ctx); return nil })

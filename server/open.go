@@ -149,7 +149,7 @@ func (s *Server) assemble() (err error) {
 	s.replica.Agents.Receipt = s.keys.Receipt
 	s.replica.Agents.ValidEpochs = s.replica.Leases.ValidEpochs
 	s.federation = federation.New(s.replica, federation.Config{
-		Name: s.keys.Cluster(), DataDir: cfg.DataDir, Address: cfg.advertise(),
+		Cluster: s.keys.Cluster(), DataDir: cfg.DataDir, Address: cfg.advertise(),
 		Witness: cfg.Witness, JoinToken: cfg.JoinToken, Servers: cfg.Servers,
 		Identity: s.keys.Identity, CA: s.keys.Bundle, Tokens: s.enrollment, Audit: s.audit.RecordEvents, Signer: s.keys,
 		Dial: s.parts.Dial, Raft: s.parts.FederationRaft,

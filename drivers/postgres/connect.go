@@ -89,6 +89,7 @@ func (s *server) localConnConfig() (*pgx.ConnConfig, error) {
 func connectRemote(ctx context.Context, ref drivers.Ref, address string, replication bool) (*pgx.Conn, error) {
 	var fresh pglogin.Opener // tasks are rare, so the password is not cached
 	login := loginOf(ref.Spec.Postgres)
+	login.External = address == ref.Spec.Postgres.StandbyOf
 	if ref.Spec.Postgres.TLS == forestall.TLSIssued {
 		login.SSLMode, login.CAFile = "verify-full", dirOf(ref).workload().CAFile()
 	}

@@ -52,21 +52,24 @@ func installCertificate(spec *forestall.PostgresSpec, p resourceDir, a owned.Acc
 // snakeOil is the self-signed certificate with which Debian's servers start.
 const snakeOil = "/etc/ssl/certs/ssl-cert-snakeoil.pem"
 
-// CheckIssuedTLS returns why a new group on this node cannot get postgres.tls: issued by default.
-func (*Driver) CheckIssuedTLS(ctx context.Context, node forestall.NodeID, host string, spec forestall.GroupSpec) error {
+// CheckIssuedTLS returns why a group on this node cannot get postgres.tls: issued by default.
+func (*Driver) CheckIssuedTLS(ctx context.Context, node forestall.NodeID, host string, spec forestall.GroupSpec, running []int) error {
 	if err := issued.CheckProgram(filepath.Join(spec.Postgres.BinDir, "postgres")); err != nil {
 		return err
 	}
+	managed := len(running) > 0 // its clients may verify even the snakeoil certificate, and no operator is there to be warned
 	for _, target := range append(slices.Clip(spec.Postgres.AdoptReplicas), *cmp.Or(spec.Postgres.Adopt, new(forestall.AdoptSpec))) {
-		if target.Node != node {
-			continue
+		if target.Node == node && !managed {
+			running = append(slices.Clip(running), target.Port)
 		}
-		served, err := issued.Served(ctx, host, target.Port, requestTLS)
+	}
+	for _, port := range running {
+		served, err := issued.Served(ctx, host, port, requestTLS)
 		if err != nil {
 			return err
 		}
 		text, _ := os.ReadFile(snakeOil)
-		if block, _ := pem.Decode(text); served != nil && (block == nil || !bytes.Equal(block.Bytes, served.Raw)) {
+		if block, _ := pem.Decode(text); served != nil && (managed || block == nil || !bytes.Equal(block.Bytes, served.Raw)) {
 			return issued.ErrOwnCertificate
 		}
 	}

@@ -8,9 +8,11 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -30,7 +32,7 @@ import (
 
 var mysqld = flag.String("mysqld", "/usr/sbin/mariadbd", "the server program of the MySQL group")
 
-const marker = "m4rk3r"
+const marker, ownSecret = "m4rk3r", "battery-staple"
 
 // engine is a database, with its standard command-line client.
 type engine struct {
@@ -69,6 +71,7 @@ type site struct {
 	seen    atomic.Int64 // the TCP segments between e1 and w1 that had the marker
 	passed  atomic.Int64 // the bytes between them
 	written atomic.Int64
+	leaks   sync.Map // describes each path between any two hosts that had the marker or a password
 }
 
 func (s *site) must(err error) {
@@ -104,6 +107,11 @@ func newSite(t testing.TB, e engine) *site {
 	}
 	databases := map[string]bool{s.hosts["e1"].Address(): true, s.hosts["w1"].Address(): true}
 	network.Filter(func(p lan.Segment) bool {
+		for _, word := range []string{marker, secret, ownSecret} {
+			if bytes.Contains(p.Payload, []byte(word)) {
+				s.leaks.Store(fmt.Sprintf("%s from %s to %s", word, p.From.Addr(), p.To.Addr()), true)
+			}
+		}
 		if databases[p.From.Addr().String()] && databases[p.To.Addr().String()] {
 			if s.passed.Add(int64(len(p.Payload))); bytes.Contains(p.Payload, []byte(marker)) {
 				s.seen.Add(1)
@@ -111,7 +119,7 @@ func newSite(t testing.TB, e engine) *site {
 		}
 		return true
 	})
-	s.must(errors.Join(os.WriteFile(dir+"/own", []byte("replication"), 0o600), os.WriteFile(dir+"/app", []byte(secret), 0o600)))
+	s.must(errors.Join(os.WriteFile(dir+"/own", []byte(ownSecret), 0o600), os.WriteFile(dir+"/app", []byte(secret), 0o600)))
 	s.Cluster, err = localcluster.Up(t.Context(), localcluster.Config{
 		Bin: bin, Dir: dir, Servers: 1, Environments: []string{"east", "west", "apps"}, Agents: map[string]string{"e1": "east", "w1": "west", "a1": "apps"},
 		On: func(name string) localcluster.Host { return s.hosts[name] },
@@ -275,6 +283,10 @@ func TestNewGroupsReplicateOverVerifiedTLS(t *testing.T) {
 		s.awaitPair("e1")
 		s.writeRows()
 		s.wantNoMarker("a failover and a rejoin")
+		for leak := range s.leaks.Range {
+			s.t.Errorf("the network carried %s", leak)
+		}
+		s.wantUnencryptedClientRejected()
 		if text := s.cli("group", "describe", "db"); strings.Contains(text, "overrid") || strings.Contains(text, "pending") {
 			s.t.Errorf("the driver reports its own settings:\n%s", text)
 		}
@@ -292,6 +304,27 @@ func TestNewGroupsReplicateOverVerifiedTLS(t *testing.T) {
 	})
 }
 
+// wantUnencryptedClientRejected connects directly to the primary on e1.
+func (s *site) wantUnencryptedClientRejected() {
+	for _, r := range s.group().GetResources() {
+		host, port, _ := net.SplitHostPort(r.GetAddress())
+		var client *exec.Cmd
+		switch {
+		case r.GetNode() != "e1":
+			continue
+		case s.name == "postgres":
+			client = exec.Command("psql", "postgres://app:"+secret+"@"+r.GetAddress()+"/app?sslmode=disable", "-Xwc", "SELECT 1")
+		case s.name == "mysql":
+			client = exec.Command("mariadb", "--no-defaults", "--skip-ssl", "-h"+host, "-P"+port, "-uapp", "-p"+secret, "-e", "SELECT 1")
+		default:
+			return
+		}
+		if _, err := s.run("a1", client); !regexp.MustCompile(`no encryption|insecure transport|Access denied`).MatchString(fmt.Sprint(err)) {
+			s.t.Errorf("a direct client without TLS: %v", err)
+		}
+	}
+}
+
 // replaceCertificate gives a node's databases a certificate for its address from another cluster of the same name.
 func (s *site) replaceCertificate(node string) {
 	other, err := tlsx.NewCA("smoke")
@@ -300,8 +333,7 @@ func (s *site) replaceCertificate(node string) {
 	s.must(err)
 	certificate, err := other.IssueWorkload(request, s.hosts[node].Address())
 	s.must(err)
-	files := tlsx.WorkloadIn(s.hosts[node].Path())
-	s.must(errors.Join(files.SaveCAs(other.CertificatePEM()), os.WriteFile(files.PairFile(), append(certificate, key...), 0o600)))
+	s.must(os.WriteFile(tlsx.WorkloadIn(s.hosts[node].Path()).PairFile(), append(certificate, key...), 0o600)) // the agent would undo a change of its CAs
 	time.Sleep(7 * time.Second)
 }
 
@@ -360,4 +392,32 @@ func TestRedisGroupReportsAReplicasBlockedTLSPort(t *testing.T) {
 		text := s.cli("group", "describe", "db")
 		return strings.Contains(text, blocked), errors.New(text)
 	})
+}
+
+// The first apply stands for a spec from an earlier release.
+func TestStoredRedisGroupIsEncryptedOnceItsPortsAreReachable(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, engines()[2])
+	s.apply(", replication_tls: disable", true)
+	s.awaitPair("e1")
+	var open atomic.Bool
+	blocked := s.hosts["w1"].Address() + ":16379"
+	s.hosts["w1"].LAN.Filter(func(p lan.Segment) bool { return open.Load() || p.To.String() != blocked })
+	s.underLoad(func() {
+		s.apply("", true)
+		s.until("the alert", func() (bool, error) {
+			text := s.cli("status")
+			return strings.Contains(text, "InsecureDefault") && strings.Contains(text, blocked), errors.New(text)
+		})
+		open.Store(true)
+		s.until("encrypted replication", func() (bool, error) {
+			return s.group().GetSpec().GetRedis().GetReplicationTls() == forestall.TLSIssued, nil
+		})
+		s.until("encrypted routing", func() (bool, error) {
+			return len(s.group().GetUnencrypted()) == 0, fmt.Errorf("%v", s.group().GetUnencrypted())
+		})
+		time.Sleep(2 * time.Second)
+	})
+	s.awaitPair("e1")
+	s.writeRows()
 }

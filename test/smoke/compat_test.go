@@ -36,7 +36,7 @@ func TestReleasedDataOpensIntact(t *testing.T) {
 	); err != nil {
 		t.Fatal(err)
 	}
-	c, err := localcluster.Up(t.Context(), localcluster.Config{Bin: released, Dir: dir, Agents: map[string]string{"c1": "east", "w1": "west"}})
+	c, err := localcluster.Up(t.Context(), localcluster.Config{Bin: released, Released: true, Dir: dir, Agents: map[string]string{"c1": "east", "w1": "west"}})
 	t.Cleanup(c.Down)
 	if err != nil {
 		t.Fatal(err)

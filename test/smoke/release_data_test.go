@@ -50,7 +50,7 @@ func TestRecordReleaseData(t *testing.T) {
 
 	clusters := map[string]*localcluster.Cluster{}
 	start := func(name string, agents map[string]string) *localcluster.Cluster {
-		cfg := localcluster.Config{Name: name, Bin: bin, Dir: filepath.Join(dir, name), Agents: agents}
+		cfg := localcluster.Config{Name: name, Bin: bin, Released: true, Dir: filepath.Join(dir, name), Agents: agents}
 		if formatV2 {
 			cfg.More = map[string]string{"c1": "record: 1h\n"}
 		}

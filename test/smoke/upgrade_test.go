@@ -32,7 +32,7 @@ func TestUpgradeAndDowngradeFailNoRequest(t *testing.T) {
 	before := releasedPrograms(t)
 	dir, listen, database := tempDir(t), port(t), port(t)
 	document, password := redis(t, dir, database, "e2")
-	c, err := localcluster.Up(t.Context(), localcluster.Config{Bin: before, Dir: dir, Agents: map[string]string{"e1": "east", "w1": "west", "e2": "east"}})
+	c, err := localcluster.Up(t.Context(), localcluster.Config{Bin: before, Released: true, Dir: dir, Agents: map[string]string{"e1": "east", "w1": "west", "e2": "east"}})
 	t.Cleanup(c.Down)
 	if err != nil {
 		t.Fatal(err)

@@ -17,6 +17,8 @@ type Query struct {
 	Port   int    `json:"port,omitempty"` // its port, if the operator has selected one
 	// IssuedTLS, if set, asks only whether this spec can have issued certificates on the host.
 	IssuedTLS *forestall.GroupSpec `json:"issued_tls,omitempty"`
+	// Review, if set, asks only for Inventory.Reviewed, and for the answer to IssuedTLS.
+	Review *Review `json:"review,omitempty"`
 	// Pull, if set, asks only for the image of this spec, which the host pulls.
 	Pull  *forestall.GroupSpec `json:"pull,omitempty"`
 	Image string               `json:"image,omitempty"` // the image for Inventory.Engine
@@ -36,6 +38,8 @@ type Inventory struct {
 	Unit     UnitState `json:"unit,omitzero"`
 	// TLSObstacle is why the answer to Query.IssuedTLS is no.
 	TLSObstacle string `json:"tls_obstacle,omitempty"`
+	// Reviewed is nil if the agent is from before 0.6.0.
+	Reviewed *Reviewed `json:"reviewed,omitempty"`
 	// Image is the answer to Query.Pull.
 	Image ImageState `json:"image,omitzero"`
 	// Engine is why the host cannot run Query.Image, or empty.

@@ -40,7 +40,11 @@ func (b *builder) newDatabase() error {
 		return refuse("port %d is in use on %s; choose another port", b.Port, names(users))
 	}
 	b.fleet.Ports = append(slices.Clip(b.fleet.Ports), b.Port, portOf(b.Listen))
-	if err := b.listen("0.0.0.0", routerPorts[s.Type]); err != nil {
+	host := "0.0.0.0"
+	if s.Type == Redis { // its clients send their password first, and do not ask for TLS
+		host = "127.0.0.1"
+	}
+	if err := b.listen(host, routerPorts[s.Type]); err != nil {
 		return err
 	}
 	b.database(s, chosen, b.Port)
@@ -141,7 +145,7 @@ func (b *builder) database(s Software, hosts []Host, port int) {
 		spec.MySQL = &forestall.MySQLSpec{Port: port, PasswordFile: password, Sync: new(1), SyncPolicy: policy}
 	case Redis:
 		spec.Redis = &forestall.RedisSpec{Port: port, PasswordFile: password}
-		b.note("Replicas connect to a second port with TLS: the server's port plus 10000. Open it between the hosts.")
+		b.note("Replicas, probes and routers connect to a second port with TLS: the server's port plus 10000. Open it between the hosts.")
 	}
 	*spec = s.setIn(*spec)
 }

@@ -25,6 +25,14 @@ func tlsOf(spec *forestall.GroupSpec) *string {
 	return &spec.Redis.ReplicationTLS
 }
 
+// TLSKey returns the key that selects issued certificates for a database.
+func TLSKey(spec forestall.GroupSpec) string {
+	if spec.Redis != nil {
+		return "redis.replication_tls"
+	}
+	return spec.Driver + ".tls"
+}
+
 // OmitsTLS reports whether spec is that of a database, and leaves its TLS to the default.
 func OmitsTLS(spec forestall.GroupSpec) bool {
 	if field := tlsOf(&spec); field == nil || *field != "" {
@@ -55,4 +63,15 @@ func KeepTLS(stored, spec forestall.GroupSpec) forestall.GroupSpec {
 		return WithIssuedTLS(spec)
 	}
 	return spec
+}
+
+// HasSecondPort reports whether the group's servers present their issued certificate at forestall.RedisTLSPort.
+func HasSecondPort(spec forestall.GroupSpec) bool { return spec.Redis != nil }
+
+// UnseenTLSObstacle returns why issued certificates could break a running group although its hosts report no obstacle, or "".
+func UnseenTLSObstacle(spec forestall.GroupSpec) string {
+	if p := spec.Postgres; p != nil && p.Adopt != nil {
+		return "the adopted server's pg_hba.conf may treat the routers differently once they use TLS"
+	}
+	return ""
 }

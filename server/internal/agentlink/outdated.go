@@ -22,6 +22,18 @@ func (hub *Hub) Outdated(node forestall.NodeID) bool {
 	return sess != nil && sess.outdated()
 }
 
+// AllCurrent reports whether every connected agent implements this release's spec fields.
+func (hub *Hub) AllCurrent() bool {
+	hub.mu.Lock()
+	defer hub.mu.Unlock()
+	for _, sess := range hub.sessions {
+		if sess.features < forestall.AgentFeatureVersion {
+			return false
+		}
+	}
+	return true
+}
+
 // Alerts returns an alert for each outdated agent.
 func (hub *Hub) Alerts() (all []forestall.Alert) {
 	hub.mu.Lock()

@@ -21,6 +21,9 @@ func (b *Backend) ApplyGroup(ctx context.Context, w rpc.Write, spec forestall.Gr
 	if err := cmp.Or(err, checkSpecChange(b.raft.State(), spec), b.checkTLSChange(b.raft.State(), spec)); err != nil {
 		return rpc.Applied{}, b.raft.Refuse(ctx, w, err)
 	}
+	if err := b.checkExposure(ctx, b.raft.State(), spec); err != nil {
+		return rpc.Applied{}, b.raft.Refuse(ctx, w, err)
+	}
 	warnings = append(warnings, adoptionWarnings(b.raft.State(), spec)...)
 	if err := b.replica.Agents.CheckSharing(b.raft.State(), spec); err != nil {
 		return rpc.Applied{}, b.raft.Refuse(ctx, w, err)

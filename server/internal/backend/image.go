@@ -84,7 +84,7 @@ func (b *Backend) pinRollout(ctx context.Context, s fsm.State, g forestall.Group
 func (b *Backend) pull(ctx context.Context, s fsm.State, nodes []forestall.Node, spec forestall.GroupSpec, field string) (discovered.ImageState, error) {
 	problem := ""
 	for _, node := range nodes[:min(len(nodes), maxImageNodes)] {
-		h := b.inventories(ctx, s, []forestall.Node{node}, discovered.Query{Pull: &spec})[0]
+		h := b.Inventories(ctx, s, []forestall.Node{node}, discovered.Query{Pull: &spec})[0]
 		switch image := h.Image; {
 		case image.Progress != "":
 			return image, discovered.Progress(fmt.Sprintf("on %s: %.600s", node.ID, image.Progress))

@@ -23,6 +23,17 @@ const softwareWithin = 5 * time.Second
 // ResolveSoftware implements rpc.Backend.
 func (b *Backend) ResolveSoftware(ctx context.Context, spec forestall.GroupSpec) forestall.GroupSpec {
 	s := b.raft.State()
+	spec = b.resolveSoftware(ctx, s, spec)
+	current := s.Has(fsm.SafeDefaults) && b.replica.Agents.AllCurrent()
+	if stored, exists := s.Group(spec.ID); exists {
+		return discovered.WithSafeChoices(&stored.Spec, spec, current)
+	} else if b.cfg.CrossSite.Spans(spec) { // the federation log may have the stored group
+		return spec
+	}
+	return discovered.WithSafeChoices(nil, spec, current)
+}
+
+func (b *Backend) resolveSoftware(ctx context.Context, s fsm.State, spec forestall.GroupSpec) forestall.GroupSpec {
 	stored, exists := s.Group(spec.ID)
 	if exists {
 		spec = migrate.KeepChecks(stored, spec)
@@ -37,7 +48,7 @@ func (b *Backend) ResolveSoftware(ctx context.Context, spec forestall.GroupSpec)
 	ctx, cancel := context.WithTimeout(ctx, softwareWithin)
 	defer cancel()
 	if discovered.OmitsSoftware(spec) {
-		spec = discovered.WithSoftware(spec, b.inventories(ctx, s, hostsOf(s, spec), discovered.Query{}))
+		spec = discovered.WithSoftware(spec, b.Inventories(ctx, s, hostsOf(s, spec), discovered.Query{}))
 	}
 	if !exists && discovered.OmitsTLS(spec) {
 		if obstacle := b.tlsObstacle(ctx, s, spec); obstacle != "" {
@@ -54,7 +65,7 @@ func (b *Backend) ResolveSoftware(ctx context.Context, spec forestall.GroupSpec)
 func (b *Backend) tlsObstacle(ctx context.Context, s fsm.State, spec forestall.GroupSpec) string {
 	adopt := spec.WithDefaults().Capabilities().Adopt
 	checked := adopt == nil
-	for _, h := range b.inventories(ctx, s, hostsOf(s, spec), discovered.Query{IssuedTLS: &spec}) {
+	for _, h := range b.Inventories(ctx, s, hostsOf(s, spec), discovered.Query{IssuedTLS: &spec}) {
 		if h.TLSObstacle != "" {
 			return fmt.Sprintf("node %s: %s", h.Node.ID, h.TLSObstacle)
 		}
@@ -66,14 +77,34 @@ func (b *Backend) tlsObstacle(ctx context.Context, s fsm.State, spec forestall.G
 	return ""
 }
 
+// checkExposure refuses a spec with which secrets or data would cross the network unprotected, unless it says so.
+func (b *Backend) checkExposure(ctx context.Context, s fsm.State, spec forestall.GroupSpec) error {
+	stored, exists := s.Group(spec.ID)
+	if b.cfg.CrossSite.Spans(spec) {
+		return nil
+	}
+	var err error
+	if s.Has(fsm.SafeDefaults) { // before, a spec cannot state its consent
+		err = discovered.CheckProbeSecrets(stored.Spec, spec)
+	}
+	if err == nil && !exists && discovered.OmitsTLS(spec) && spec.Capabilities().Adopt == nil {
+		ctx, cancel := context.WithTimeout(ctx, softwareWithin)
+		defer cancel()
+		if obstacle := b.tlsObstacle(ctx, s, spec); obstacle != "" {
+			err = forestall.FieldErrors{{Field: discovered.TLSKey(spec), Remedy: obstacle + "; correct that, or set this field to disable to replicate without TLS"}}
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("group %s: %w: %w", spec.ID, forestall.ErrInvalid, err)
+	}
+	return nil
+}
+
 // hostsOf returns the nodes on which a group may run.
 func hostsOf(s fsm.State, spec forestall.GroupSpec) []forestall.Node {
 	var nodes []forestall.Node
 	for n := range s.Nodes() {
-		permits := func(r forestall.StandbyRule) bool {
-			return r.Environment == n.Environment && cmp.Or(r.Hosts, spec.Hosts).Matches(n)
-		}
-		if n.Environment == spec.Home && spec.Hosts.Matches(n) || slices.ContainsFunc(spec.Standbys, permits) {
+		if discovered.MayHost(spec, n) {
 			nodes = append(nodes, n)
 		}
 	}
@@ -96,7 +127,7 @@ func (b *Backend) ProposeGroup(ctx context.Context, r discovered.Request) (p dis
 	if r.Database() == "" && r.Protect != "" {
 		q.Unit, q.Port = r.Service(), r.Port
 	}
-	fleet := discovered.Fleet{Hosts: b.inventories(ctx, s, slices.Collect(s.Nodes()), q)}
+	fleet := discovered.Fleet{Hosts: b.Inventories(ctx, s, slices.Collect(s.Nodes()), q)}
 	fleet.Pull = func(node forestall.Node) (discovered.ImageState, error) {
 		return b.pull(ctx, s, []forestall.Node{node}, discovered.ImageQuery(r.Image), "image")
 	}
@@ -138,7 +169,7 @@ func (b *Backend) existingGroup(ctx context.Context, s fsm.State, g forestall.Gr
 	}
 	if adopt := g.Spec.Capabilities().Adopt; adopt != nil && len(g.Route.Endpoints) == 0 {
 		node, _ := s.Node(adopt.Node)
-		for _, f := range b.inventories(ctx, s, []forestall.Node{node}, discovered.Query{})[0].Findings {
+		for _, f := range b.Inventories(ctx, s, []forestall.Node{node}, discovered.Query{})[0].Findings {
 			if f.Type == g.Spec.Driver && f.Port == adopt.Port {
 				p.Unit = f.Name
 			}
@@ -147,8 +178,8 @@ func (b *Backend) existingGroup(ctx context.Context, s fsm.State, g forestall.Gr
 	return p, nil
 }
 
-// inventories asks the nodes for their inventories, including the state of the unit that q names.
-func (b *Backend) inventories(ctx context.Context, s fsm.State, nodes []forestall.Node, q discovered.Query) []discovered.Host {
+// Inventories asks the nodes for their inventories, including the state of the unit that q names.
+func (b *Backend) Inventories(ctx context.Context, s fsm.State, nodes []forestall.Node, q discovered.Query) []discovered.Host {
 	q.Driver = discovered.InventoryDriver
 	ctx, cancel := context.WithTimeout(ctx, discoveryTimeout(ctx))
 	defer cancel()

@@ -9,6 +9,7 @@ import (
 	"github.com/forestall/forestall/internal/spec/specdiff"
 	"github.com/forestall/forestall/internal/spec/specref"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/operation"
 )
 
 // checkSpecChange refuses a spec that cannot be applied to the running group.
@@ -38,6 +39,14 @@ func checkSpecChange(s fsm.State, spec forestall.GroupSpec) error {
 func (b *Backend) checkTLSChange(s fsm.State, spec forestall.GroupSpec) error {
 	if g, _ := s.Group(spec.ID); b.cfg.CrossSite.Spans(spec) || specref.ReplicatesWithIssuedTLS(g.Spec) == specref.ReplicatesWithIssuedTLS(spec) {
 		return nil
+	}
+	if g, _ := s.Group(spec.ID); !specref.ReplicatesWithIssuedTLS(spec) && g.Spec.BackendTLS() == forestall.BackendTLSVerifyFull {
+		for n := range operation.Routers(s, g.Spec) {
+			if !b.replica.Agents.Connected(n.ID) && len(g.Route.Endpoints) > 0 {
+				return fmt.Errorf("group %s: %w: its TLS cannot be turned off while the agent on %s is not connected, because that router would still require it; "+
+					"start that agent, or remove the node", spec.ID, forestall.ErrRefused, n.ID)
+			}
+		}
 	}
 	for _, r := range s.ResourcesOf(spec.ID) {
 		if r.Role != forestall.RoleNone && !b.replica.Agents.Connected(r.Node) {

@@ -30,7 +30,8 @@ const (
 const (
 	file       = "keyring.json"
 	maxRetired = 32
-	// reloadTime is how long databases get to load their new certificates.
+	// reloadTime is how long the databases of an agent from before 0.6.0 get to load their new certificates. Later agents
+	// report a generation only once theirs have.
 	reloadTime = 10 * time.Minute
 )
 

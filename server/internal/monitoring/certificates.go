@@ -73,7 +73,7 @@ func (s *Service) certificatesOf(ctx context.Context, server consensus.Server) (
 func (s *Service) authorities() []expiry.Certificate {
 	state, all := s.Raft.State(), []expiry.Certificate{s.Identity.CAExpiry()}
 	for _, d := range state.Federation().Datacenters {
-		if d.Name != state.ClusterID() {
+		if d.Name != state.DatacenterName() {
 			all = append(all, expiry.Certificate{Validity: expiry.OfBundle(expiry.Parse([]byte(d.CA))), Series: expiry.CA + "." + d.Name, Location: "the CA of datacenter " + d.Name})
 		}
 	}

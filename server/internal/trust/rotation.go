@@ -152,7 +152,7 @@ func (rot *Rotation) progress(ctx context.Context, r keyring.Ring) (p rotationPr
 		return p
 	}
 	if len(connected) > 0 {
-		p.waiting = append(p.waiting, "agents on "+abridged(connected))
+		p.waiting = append(p.waiting, "agents on "+abridged(connected)+" (their databases must load the keys too; if this lasts, see forestall group list)")
 	}
 	for _, m := range rot.Raft.Servers() {
 		switch keys, err := rot.keysOf(ctx, m); {

@@ -80,9 +80,11 @@ func clientCommand(spec forestall.GroupSpec, hosts []string, port string) string
 	host, user, database := ShellWord(hosts[0]), ShellWord(account.User), ShellWord(account.Database)
 	switch port = ShellWord(port); {
 	case spec.Postgres != nil: // libpq tries the hosts in turn
-		return fmt.Sprintf("PGPASSWORD=%s psql -h %s -p %s -U %s -d %s", password, ShellWord(strings.Join(hosts, ",")), port, user, database)
+		mode := format.If(spec.Listen.TLS == forestall.TLSTerminate, " PGSSLMODE=require")
+		return fmt.Sprintf("PGPASSWORD=%s%s psql -h %s -p %s -U %s -d %s", password, mode, ShellWord(strings.Join(hosts, ",")), port, user, database)
 	case spec.MySQL != nil:
 		program := cmp.Or(format.If(strings.HasSuffix(spec.MySQL.Server, "mariadbd"), "mariadb"), "mysql")
+		program += format.If(program == "mariadb" && spec.MySQL.TLS == forestall.TLSIssued, " --ssl") // the default only since 10.10
 		return fmt.Sprintf("MYSQL_PWD=%s %s --protocol tcp -h %s -P %s -u %s -D %s", password, program, host, port, user, database)
 	case spec.Redis != nil:
 		program := cmp.Or(format.If(strings.HasSuffix(spec.Redis.Server, "valkey-server"), "valkey-cli"), "redis-cli")
