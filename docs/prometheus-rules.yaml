@@ -83,6 +83,10 @@ groups:
         expr: max(forestall_alert{name="AgentOutdated"}) > 0
         labels: {severity: warning}
         annotations: {summary: "An agent is more than one release behind: forestall node list"}
+      - alert: ForestallInsecureDefault
+        expr: max(forestall_alert{name="InsecureDefault"}) > 0
+        labels: {severity: warning}
+        annotations: {summary: "Something depends on a less safe default of an earlier release: forestall status"}
       - alert: ForestallAgentSilent
         expr: max(forestall_alert{name="AgentSilent"}) > 0
         for: 30s
