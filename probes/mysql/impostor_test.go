@@ -43,7 +43,7 @@ func TestImpostorGetsNoPassword(t *testing.T) {
 			Address: l.Addr().String(), Own: own, Spec: forestall.ProbeSpec{Name: forestall.DefaultProbeName, Timeout: forestall.Duration(20 * time.Second)},
 			Group: forestall.GroupSpec{MySQL: &forestall.MySQLSpec{PasswordFile: file, TLS: forestall.TLSIssued}},
 		})
-		if sessions.Wait(); r.Verdict != probes.Inconclusive || logins != wantLogins || keyRequests > 0 {
+		if sessions.Wait(); (r.Verdict == probes.Inconclusive) != own || logins != wantLogins || keyRequests > 0 {
 			t.Errorf("on its own node: %t; %d logins, %d requests for a key, %+v", own, logins, keyRequests, r)
 		}
 	}

@@ -47,6 +47,9 @@ func probeManaged(ctx context.Context, t probes.Target) (a probes.Answer, err er
 			a.Reason, err = reason, plainErr
 		}
 	}
+	if errors.Is(err, mysqllogin.ErrNoTLS) && !t.Own { // the group stays protected until that restart
+		return probes.Answer{Reason: "the server responds; only its own node logs in until it offers TLS"}, nil
+	}
 	if errors.Is(err, mysqllogin.ErrUnverified) {
 		return a, probes.Unclear(fmt.Errorf("%w; restart a MariaDB server after you set mysql.tls", err))
 	}

@@ -93,6 +93,9 @@ type connection interface {
 	driver.Validator
 }
 
+// ErrNoTLS means that a server has sent its greeting, but offers no TLS. It comes with ErrUnverified.
+var ErrNoTLS = mysql.ErrNoTLS
+
 // unusableKey names an RSA key with which encryption fails. Without a key, the library would ask the server for one.
 var unusableKey = sync.OnceValue(func() string {
 	mysql.RegisterServerPubKey("unusable", &rsa.PublicKey{N: big.NewInt(1), E: 3})
@@ -125,7 +128,7 @@ func Open(ctx context.Context, l Login) (*Conn, error) {
 	}
 	raw, err := connector.Connect(ctx)
 	needsKey := l.ChallengeOnly && err != nil && strings.Contains(err.Error(), "crypto/rsa")
-	if needsKey || errors.Is(err, mysql.ErrNoTLS) || errors.As(err, new(*tls.CertificateVerificationError)) {
+	if needsKey || errors.Is(err, ErrNoTLS) || errors.As(err, new(*tls.CertificateVerificationError)) {
 		err = fmt.Errorf("%w: %w", ErrUnverified, err)
 	}
 	if err != nil {
