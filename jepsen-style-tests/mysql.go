@@ -23,9 +23,9 @@ func (mysql) driver() string { return "mysql" }
 func (mysql) setUp(*world) error { return nil }
 
 func (m mysql) spec(w *world, _ database) (section, listen, probe string) {
-	section = fmt.Sprintf("  server: %q\n  settings: {innodb_buffer_pool_size: 32M, innodb_log_file_size: 16M, max_connections: \"%d\"}",
-		m.server, maxConnections)
-	return section, "protocol: tcp", fmt.Sprintf("type: mysql, options: {user: %s, password_file: %s}", mysqllogin.User, w.secret())
+	settings := `innodb_buffer_pool_size: 32M, innodb_log_file_size: 16M, require_secure_transport: "OFF"`
+	section = fmt.Sprintf("  server: %q\n  settings: {%s, max_connections: \"%d\"}", m.server, settings, maxConnections)
+	return section, "protocol: tcp", fmt.Sprintf("type: mysql, options: {user: %s, password_file: %s, allow_plaintext: true}", mysqllogin.User, w.secret())
 }
 
 // socket returns the Unix socket of a copy, on which root needs no password.

@@ -42,7 +42,7 @@ func (postgres) spec(w *world, db database) (section, listen, probe string) {
 	if w.backups && !db.temporary {
 		section += "\n  pgbackrest: " + w.stanza(db)
 	}
-	listen = "protocol: postgres"
+	listen = "protocol: postgres, tls: refuse"
 	if db.id == tuned {
 		listen += ", pass_file: " + w.passFile()
 	}

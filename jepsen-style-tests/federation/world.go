@@ -201,7 +201,7 @@ id: ledger
 kind: database
 driver: postgres
 home: main
-listen: {address: "0.0.0.0:5432", protocol: postgres, pass_file: %s, hold_for: 10s}
+listen: {address: "0.0.0.0:5432", protocol: postgres, tls: refuse, pass_file: %s, hold_for: 10s}
 policy: {autonomy: auto, prediction: "off", hold_down: 2s, cool_down: 1s}
 postgres:
   password_file: %s

@@ -71,7 +71,8 @@ id: %s
 kind: database
 driver: mysql
 home: %s
-mysql: {server: %q, password_file: %s/password, settings: {innodb_buffer_pool_size: 32M, innodb_log_file_size: 16M, %s}, sync: 1, %s}
+mysql: {server: %q, password_file: %s/password,
+  settings: {innodb_buffer_pool_size: 32M, innodb_log_file_size: 16M, require_secure_transport: "OFF", %s}, sync: 1, %s}
 listen: {address: %q, nodes: [router], read_only: {address: %q}}
 policy: {autonomy: auto}
 standbys:

@@ -59,7 +59,7 @@ postgres:
   sync: 1
   sync_policy: degrade_after 5s
   hba: ["host all postgres,%s %s trust"]
-listen: {address: "0.0.0.0:%d", protocol: postgres}
+listen: {address: "0.0.0.0:%d", protocol: postgres, tls: refuse}
 standbys:
   - {when: {always: true}, environment: west}
 policy: {autonomy: auto}

@@ -76,7 +76,7 @@ listen: {address: ROUTER, protocol: http, nodes: [app]}
 	"postgres": {filepath.Join(pgtest.BinDir(), "postgres"), 10 * time.Second, `kind: database
 driver: postgres
 postgres: {password_file: DIR/admin, settings: {shared_buffers: 16MB}, sync: 1, sync_policy: degrade_after 5s}
-listen: {address: ROUTER, protocol: postgres, nodes: [app]}
+listen: {address: ROUTER, protocol: postgres, tls: refuse, nodes: [app]}
 `, `cd data; runuser -u postgres -- psql -h "$(realpath "$(sed -n 5p postmaster.pid)")" -p "$(sed -n 4p postmaster.pid)" -c "` +
 		createApp + `; ALTER TABLE t ADD id int; GRANT ALL ON SCHEMA public TO app"`, openPostgres},
 	"mariadb": {"/usr/sbin/mariadbd", 10 * time.Second, `kind: database

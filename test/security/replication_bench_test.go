@@ -40,6 +40,7 @@ func (s *site) writer() func(context.Context) error {
 	case "mysql":
 		cfg := mysql.NewConfig()
 		cfg.User, cfg.Passwd, cfg.Net, cfg.Addr, cfg.DBName, cfg.DialFunc, cfg.Logger = "app", secret, "tcp", address, "app", dial, &mysql.NopLogger{}
+		cfg.TLSConfig = "preferred" // a new group requires TLS if it has a certificate
 		connector, err := mysql.NewConnector(cfg)
 		s.must(err)
 		db := sql.OpenDB(connector)

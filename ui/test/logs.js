@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { rm, writeFile } from "node:fs/promises";
+import { chmod, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { stringify } from "yaml";
 import { readDiagnosis, readIncident } from "./diagnosis.js";
@@ -35,6 +35,7 @@ export async function readCrashedServiceLog(ui) {
     policy: { autonomy_for: { restart: "recommend" }, drain_timeout: "1s", ramp: { steps: [100] } },
     probes: [{ name: "home", type: "http", http: { path: "/" } }],
   };
+  await chmod(dir, 0o711); // the service does not run as root
   await writeFile(file, stringify(spec));
   await cli(`group apply -f ${file} --wait`);
   await page.goto(url("/ui/groups/billing"));

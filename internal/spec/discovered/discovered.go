@@ -98,7 +98,9 @@ func Spec(id forestall.GroupID, members ...Finding) forestall.GroupSpec {
 		spec.Kind = forestall.Database
 	case MySQL: // the default TCP probe would get the nodes blocked after max_connect_errors
 		spec.Kind = forestall.Database
-		spec.Probes = []forestall.ProbeSpec{{Name: "login", Type: "mysql", Options: map[string]string{"user": probeUser, "password_file": probePasswordFile}}}
+		// MariaDB offers no TLS by default, and the account has no privileges.
+		options := map[string]string{"user": probeUser, "password_file": probePasswordFile, "allow_plaintext": "true"}
+		spec.Probes = []forestall.ProbeSpec{{Name: "login", Type: "mysql", Options: options}}
 	case Domain:
 		spec.Kind = forestall.VM
 	case Unit:
