@@ -127,7 +127,7 @@ func (r *guideRunner) localize(host, text string) string {
 		}
 		return r.ports[a]
 	})
-	text = strings.Replace(text, "workload_user: nobody\n", "", 1) // the test's directories are private
+	text = strings.Replace(text, "workload_user: nobody\n", "workload_user: root\n", 1) // the test's directories are private
 	return strings.NewReplacer("/var/lib/", r.path(host, "var", "lib")+"/", "/etc/forestall/", r.path(host, "etc", "forestall")+"/", "/usr/local/bin/", r.bin+"/").Replace(text)
 }
 
