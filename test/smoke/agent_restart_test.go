@@ -124,11 +124,7 @@ func TestAgentUpgradeKeepsPrimaryRunning(t *testing.T) {
 	c, secret, _ := databaseCluster(t)
 	agent, config := c.Agents["e1"], filepath.Join(c.Dir, "e1.yaml")
 	current := agent.Args[0]
-	killNode(t, c, c.Dir, "e1")
-	agent.Args[0] = filepath.Join(from, "forestall-agent")
-	if err := agent.Start(); err != nil {
-		t.Fatal(err)
-	}
+	replaceWithRelease(t, c, "e1", from)
 	p := newRestartedPair(t, c, secret)
 	guardians := func(program string) []int {
 		return slices.DeleteFunc(local.Below(c.Dir), func(pid int) bool {

@@ -3,6 +3,7 @@
 package smoke
 
 import (
+	"bytes"
 	"context"
 	"crypto/rand"
 	"encoding/json"
@@ -170,5 +171,21 @@ func checkPreserved(t *testing.T, path string, before, now any) {
 	t.Helper()
 	if err := releasedata.Preserved(path, before, now); err != nil {
 		t.Error(err)
+	}
+}
+
+// replaceWithRelease restarts an agent as a node of the release whose programs are in from.
+func replaceWithRelease(t *testing.T, c *localcluster.Cluster, node, from string) {
+	t.Helper()
+	killNode(t, c, c.Dir, node)
+	file := filepath.Join(c.Dir, node+".yaml")
+	config, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	config = bytes.Replace(config, []byte("workload_user: root\n"), nil, 1) // the release rejects its own default
+	c.Agents[node].Args[0] = filepath.Join(from, "forestall-agent")
+	if err := errors.Join(os.WriteFile(file, config, 0o600), os.RemoveAll(filepath.Join(c.Dir, node, "safe-defaults")), c.Agents[node].Start()); err != nil {
+		t.Fatal(err)
 	}
 }

@@ -23,11 +23,7 @@ func TestPgUpgradeOfDatabaseFromRelease(t *testing.T) {
 	c, secret, _ := databaseCluster(t)
 	agent := c.Agents["e1"]
 	current := agent.Args[0]
-	killNode(t, c, c.Dir, "e1")
-	agent.Args[0] = filepath.Join(from, "forestall-agent")
-	if err := agent.Start(); err != nil {
-		t.Fatal(err)
-	}
+	replaceWithRelease(t, c, "e1", from)
 	p := newRestartedPair(t, c, secret)
 	p.write(time.Second)
 	var rows, data string
