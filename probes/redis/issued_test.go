@@ -29,6 +29,8 @@ func TestOtherNodesLogInOnlyAtTheVerifiedPort(t *testing.T) {
 		s.do(t, "CONFIG", "SET", "tls-cert-file", file, "tls-key-file", file, "tls-ca-cert-file", file, "tls-auth-clients", "no", "tls-port", port)
 	}
 	expect("without a second port", probes.Inconclusive)
+	s.target.Group.Listen = &forestall.ListenSpec{BackendTLS: forestall.BackendTLSVerifyFull}
+	expect("without the second port that the routers need", probes.Fail)
 	present(testcert.New(t, "impostor", nil, time.Hour))
 	expect("with another certificate", probes.Inconclusive)
 	present(testcert.New(t, "node", ca, time.Hour))

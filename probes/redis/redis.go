@@ -90,7 +90,7 @@ func work(ctx context.Context, t probes.Target, key string) (string, error) {
 	password := strings.TrimRight(string(b), "\r\n")
 	var c *resp.Conn
 	if t.Group.Redis.ReplicationTLS == forestall.TLSIssued && !t.Own {
-		c, err = redislogin.DialIssued(ctx, t.CAFile, t.Address, user, password)
+		c, err = dialAsRouter(ctx, t, password)
 	} else {
 		c, err = redislogin.Dial(ctx, t.Group.Redis.TLS, t.Address, user, password)
 	}
@@ -109,6 +109,17 @@ func work(ctx context.Context, t probes.Target, key string) (string, error) {
 		return write(ctx, c, key)
 	}
 	return checkReplication(ctx, c, info, t, password)
+}
+
+// dialAsRouter logs in at the second port. If the routers use that port, a server that is unreachable there has failed.
+func dialAsRouter(ctx context.Context, t probes.Target, password string) (*resp.Conn, error) {
+	c, err := redislogin.DialIssued(ctx, t.CAFile, t.Address, user, password)
+	op, _ := errors.AsType[*net.OpError](err)
+	unreachable := errors.Is(err, redislogin.ErrTLSPort) && op != nil && op.Op == "dial"
+	if unreachable && t.Group.RoutesToRedisTLS() && netallow.Check(ctx, forestall.RedisTLSAddress(t.Address)) == nil {
+		return nil, probes.Failed(forestall.ProbeNoConnection, op)
+	}
+	return c, err
 }
 
 func replication(ctx context.Context, c *resp.Conn) (map[string]string, error) {

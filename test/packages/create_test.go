@@ -130,13 +130,13 @@ func TestCreateReportsWhatNeedsAnOperator(t *testing.T) {
 	s.fails("s1", "forestall create redis cache --nodes s1,s2 --accept-data-loss", "provisioning has failed 3 times")
 	s.run("s1", "chmod 711 /var/lib/forestall-agent")
 
-	s.run("s2", "nft 'add table inet f; add chain inet f in { type filter hook input priority 0; }; add rule inet f in iif eth0 tcp dport 6381 drop'")
+	s.run("s2", "nft 'add table inet f; add chain inet f in { type filter hook input priority 0; }; add rule inet f in iif eth0 tcp dport 16381 drop'")
 	s.fails("s1", "forestall create redis cache --nodes s1,s2 --accept-data-loss", "allow that port in the firewall of s2")
 	s.run("s2", "nft delete table inet f")
 	s.expectOutput("s1", "forestall create redis cache --nodes s1,s2 --accept-data-loss", `protection +protected`)
 
 	// One host that cannot connect does not block a failover.
-	s.run("s2", "nft 'add table inet f; add chain inet f in { type filter hook input priority 0; }; add rule inet f in ip saddr %s tcp dport 6381 drop'", addresses["s3"])
+	s.run("s2", "nft 'add table inet f; add chain inet f in { type filter hook input priority 0; }; add rule inet f in ip saddr %s tcp dport 16381 drop'", addresses["s3"])
 	s.await("s2", "forestall group describe cache", "s3 cannot connect to the standby")
 	s.powerOff("s1")
 	s.await("s2", `REDISCLI_AUTH=$(forestall secret show cache app) timeout 5 redis-cli -e -p 6380 set k v`, "OK")

@@ -4,7 +4,9 @@ package packages
 
 import (
 	"bytes"
+	"crypto/x509"
 	"encoding/json"
+	"encoding/pem"
 	"fmt"
 	"io"
 	"net"
@@ -21,6 +23,7 @@ import (
 
 	"github.com/forestall/forestall/internal/testkit/lab/systemd"
 	"github.com/forestall/forestall/internal/testkit/need"
+	"github.com/forestall/forestall/internal/testkit/testcert"
 )
 
 // bridge is the test's own address on the hosts' network.
@@ -218,7 +221,12 @@ func (s *site) startMailServer() func() string {
 		need.Missing(s, "needs the package python3-aiosmtpd: %v", err)
 	}
 	r := new(receiver)
-	server := exec.CommandContext(s.Context(), "/usr/bin/python3", "-u", "-m", "aiosmtpd", "-n", "-l", bridge+":25")
+	pair := testcert.New(s.T, "mail", nil, time.Hour, func(c *x509.Certificate) { c.DNSNames = []string{"mail.example.com"} })
+	for _, host := range s.hosts {
+		host.WriteFile("/etc/ssl/certs/mail.pem", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: pair.Raw})), 0o644)
+	}
+	file := pair.Write(s.T, filepath.Join(s.TempDir(), "mail.pem"))
+	server := exec.CommandContext(s.Context(), "/usr/bin/python3", "-u", "-m", "aiosmtpd", "-n", "-l", bridge+":25", "--tlscert", file, "--tlskey", file)
 	server.Stdout, server.Stderr = r, r
 	s.check(server.Start())
 	s.Cleanup(func() { server.Wait() })

@@ -56,7 +56,8 @@ func TestInitAndJoin(t *testing.T) {
 
 	names := func() string { return s.run("s1", "(%s) | cut -d ' ' -f 1", cluster) }
 	before := names()
-	failsCleanly("s2", join[:len(join)-30], "incomplete")
+	whole := strings.Fields(join)[1]
+	failsCleanly("s2", strings.Replace(join, whole, whole[:len(whole)-30], 1), "incomplete")
 	failsCleanly("s2", join+" --name s1", "already has a host s1")
 	s.run("s2", occupy, 7400)
 	failsCleanly("s2", join, "address already in use")
@@ -72,7 +73,7 @@ func TestInitAndJoin(t *testing.T) {
 
 	s.run("s2", "%s & until systemctl is-active -q forestall-server; do sleep 0.1; done; kill -9 $!", join+" >/dev/null 2>&1")
 	t.Log(s.run("s2", "%s", join))
-	s.hosts["s3"].WriteFile("/root/token", "\ufeff"+strings.Fields(join)[2]+"\r\n", 0o600)
+	s.hosts["s3"].WriteFile("/root/token", "\ufeff"+whole+"\r\n", 0o600)
 	t.Log(s.run("s3", "forestall join --token-file token"))
 	s.await("e1", join+" --environment rack --failure-domain eu,rack", "as an agent, in environment rack")
 	failsCleanly("w1", join, "used by all its hosts")

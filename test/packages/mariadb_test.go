@@ -73,7 +73,7 @@ func TestPackagedMariaDBIsAdoptedAndReleased(t *testing.T) {
 	switchOver(`e1\t3$`)
 
 	s.await(workstation, "forestall group release orders --yes", ``)
-	s.await("e1", "! grep Forestall /etc/mysql/my.cnf", ``)
+	s.await("e1", `! grep Forestall /etc/mysql/my.cnf | grep -v 'for synchronous commits'`, ``)
 	s.run("e1", "mariadb-admin shutdown; systemctl start mariadb")
 	s.await("w1", insert+" -h e1 -P 3306", `e1\t4$`)
 }

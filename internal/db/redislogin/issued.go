@@ -33,7 +33,7 @@ func DialIssued(ctx context.Context, caFile, address, user, password string) (*r
 	if down != nil && resp.Kind(down) == "" || errors.Is(down, resp.ErrMaxClients) {
 		return nil, down
 	}
-	return nil, fmt.Errorf("%s: %v; %w", second, err, ErrTLSPort)
+	return nil, fmt.Errorf("%s: %w; %w", second, err, ErrTLSPort)
 }
 
 // DialVerified logs in over TLS to a server whose certificate caFile verifies for its address. It leaves half of

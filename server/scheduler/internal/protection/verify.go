@@ -76,7 +76,7 @@ func (s Survey) verifyDestination(in *situation.Snapshot, o outcome) forestall.P
 		warnings := []string{migrationWarning(in), onNode(source.Node, source.Warning), onNode(node, c.Warning)}
 		for _, m := range k.Standbys {
 			if m.Seen != nil && len(m.Seen.BlockedFrom) > 0 {
-				warnings = append(warnings, blockedPort(m))
+				warnings = append(warnings, blockedPort(k, m))
 			}
 		}
 		if c.MoveBlocker != "" && !o.placed {
@@ -99,7 +99,7 @@ func unfitStandby(k *situation.Group, id forestall.ResourceID) (forestall.Protec
 			return finding(guard, string(m.ID), m.Seen.Mismatch), true
 		case m.Tier != forestall.Hot || !k.Condition(m).Runs() || m.Seen.ReachedFromOthers(m.Node):
 		case len(m.Seen.BlockedFrom) > 0:
-			return unprotected(guard, blockedPort(m), fmt.Sprintf("allow that port in the firewall of %s, and check that the standby listens on that address", m.Node)), true
+			return unprotected(guard, blockedPort(k, m), fmt.Sprintf("allow that port in the firewall of %s, and check that the standby listens on that address", m.Node)), true
 		case k.In.Now.Sub(m.PhaseSince) < settleWithin && k.Source != nil && k.Source.Seen.ReachedFromOthers(k.Source.Node):
 			return pending(unprotected(guard, fmt.Sprintf("no other node has reached %s yet", m.ID), "wait a few seconds")), true
 		}
@@ -107,8 +107,12 @@ func unfitStandby(k *situation.Group, id forestall.ResourceID) (forestall.Protec
 	return forestall.Protection{}, false
 }
 
-func blockedPort(m *situation.Member) string {
-	return fmt.Sprintf("%s cannot connect to the standby %s at %s", facts.Names(m.Seen.BlockedFrom), m.ID, m.Address)
+func blockedPort(k *situation.Group, m *situation.Member) string {
+	address := m.Address
+	if k.In.Spec.RoutesToRedisTLS() {
+		address = forestall.RedisTLSAddress(address)
+	}
+	return fmt.Sprintf("%s cannot connect to the standby %s at %s", facts.Names(m.Seen.BlockedFrom), m.ID, address)
 }
 
 // finding returns the status for a text of the form "problem; remedy". Several such lines stay together.
