@@ -103,6 +103,10 @@ func (s *server) changedVariables(ctx context.Context, atRunTime bool) (map[stri
 		names = append(names, "character_set_server")
 	}
 	values, err := s.variables(ctx)
+	if s.r.MariaDB && !s.usesIssued() && isIssuedFile(values["ssl_cert"]) {
+		// A released server still has its certificate. Its new standbys get none, and would reject every client.
+		delete(values, "require_secure_transport")
+	}
 	maps.DeleteFunc(values, func(name, value string) bool {
 		return !slices.Contains(names, name) || !isShared(name, value) || s.inSpec(name)
 	})

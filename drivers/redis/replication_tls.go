@@ -69,7 +69,7 @@ func (d *Driver) reloadReplicationTLS(ctx context.Context, ref drivers.Ref, p re
 	switch err := applyReplicationTLS(ctx, ref, r, c); {
 	case !replicatesOverTLS(ref) || ctx.Err() != nil:
 		return nil
-	case err != nil || !r.Writer:
+	case err != nil || !r.Writer || ref.Spec.RoutesToRedisTLS(): // the probes then check the second ports
 		return err
 	}
 	return prereq.Field("redis.replication_tls", d.reachReplicas(ctx, ref, c))

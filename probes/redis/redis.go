@@ -111,12 +111,20 @@ func work(ctx context.Context, t probes.Target, key string) (string, error) {
 	return checkReplication(ctx, c, info, t, password)
 }
 
-// dialAsRouter logs in at the second port. If the routers use that port, a server that is unreachable there has failed.
+// dialAsRouter logs in at the second port. A server has failed if it is unreachable at the port that the routers use.
 func dialAsRouter(ctx context.Context, t probes.Target, password string) (*resp.Conn, error) {
+	if !t.Group.RoutesToRedisTLS() {
+		first, err := probes.Dial(ctx, "tcp", t.Address)
+		if err != nil {
+			return nil, err
+		}
+		_ = first.Close() // nothing was sent
+		return redislogin.DialIssued(ctx, t.CAFile, t.Address, user, password)
+	}
 	c, err := redislogin.DialIssued(ctx, t.CAFile, t.Address, user, password)
 	op, _ := errors.AsType[*net.OpError](err)
 	unreachable := errors.Is(err, redislogin.ErrTLSPort) && op != nil && op.Op == "dial"
-	if unreachable && t.Group.RoutesToRedisTLS() && netallow.Check(ctx, forestall.RedisTLSAddress(t.Address)) == nil {
+	if unreachable && netallow.Check(ctx, forestall.RedisTLSAddress(t.Address)) == nil {
 		return nil, probes.Failed(forestall.ProbeNoConnection, op)
 	}
 	return c, err

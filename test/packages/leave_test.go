@@ -88,8 +88,8 @@ func TestLeaveOneHostAtATime(t *testing.T) {
 	s.run("s2", "curl -f s2:8002/healthz")
 	s.fails("s2", "forestall leave --yes", "forestall group release")
 
-	if left := s.run("s3", "grep -rlE 'PRIVATE KEY|sealed/' /var/lib/forestall* /etc/forestall ~/.config/forestall || true"); left != "" {
-		t.Errorf("keys or secrets are left on s3:\n%s", left)
+	if left := s.run("s1", "grep -rlsE 'PRIVATE KEY|sealed/' /var/lib/forestall* /etc/forestall ~/.config/forestall || true"); left != "" {
+		t.Errorf("keys or secrets are left on s1:\n%s", left)
 	}
 
 	// s3 can join again after it has left.

@@ -109,8 +109,8 @@ func unfitStandby(k *situation.Group, id forestall.ResourceID) (forestall.Protec
 
 func blockedPort(k *situation.Group, m *situation.Member) string {
 	address := m.Address
-	if k.In.Spec.RoutesToRedisTLS() {
-		address = forestall.RedisTLSAddress(address)
+	if r := k.In.Spec.Redis; r != nil && r.ReplicationTLS == forestall.TLSIssued {
+		address += " or " + forestall.RedisTLSAddress(address)
 	}
 	return fmt.Sprintf("%s cannot connect to the standby %s at %s", facts.Names(m.Seen.BlockedFrom), m.ID, address)
 }
