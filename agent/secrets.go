@@ -23,6 +23,11 @@ func (c Config) secretsDir() secrets.Dir {
 	return secrets.Dir(dir)
 }
 
+// CurrentPassword returns the password with which a router logs in for a client that has presented one.
+func (c Config) CurrentPassword(group forestall.GroupID, user, presented string) string {
+	return c.secretsDir().CurrentPassword(group, user, presented)
+}
+
 func (a *Agent) newSecrets(servers *uplink.Servers) *secrets.Keeper {
 	return secrets.New(secrets.Config{
 		Dir: a.cfg.secretsDir(), Assignment: a.assignments.Current, Sync: servers.SyncSecrets, Check: a.checkPassword, Log: a.log,

@@ -48,6 +48,7 @@ func (s *Server) api() api {
 		monitoring: &monitoring.Service{
 			ID: s.cfg.ID, Raft: s.node, Agents: s.replica.Agents, Evidence: s.replica.Evidence, Gossip: s.gossip, Inbox: &s.replica.Inbox, Identity: s.keys.Identity, Peers: s.peers, Log: s.log,
 			Fleet: s.replica.Fleet, TLSFiles: s.cfg.tlsFiles(), Renewals: expiry.Renewals{Path: filepath.Join(s.cfg.DataDir, expiry.RenewalsFile)},
+			UnfinishedRotations: s.secrets.Unfinished,
 		},
 	}
 }

@@ -24,15 +24,25 @@ func (l ListenSpec) IsLoopback() bool {
 	return strings.HasPrefix(l.Address, "localhost:") || address.Addr().IsLoopback()
 }
 
+// TerminatesPostgresTLS reports whether routers decrypt the logins of PostgreSQL clients.
+func (l ListenSpec) TerminatesPostgresTLS() bool {
+	return l.Protocol == ProtocolPostgres && (l.TLS == TLSTerminate || l.TLS == TLSOffer)
+}
+
 // OffersTLS reports whether the spec leaves it open if the clients of a PostgreSQL router on the network must use TLS.
 func (s GroupSpec) OffersTLS() bool {
 	l := s.Listen
 	return l.HoldsSessions() && l.TLS == "" && !l.IsLoopback() && s.BackendTLS() == BackendTLSVerifyFull
 }
 
+// HasSecondTLSPort reports whether the group's servers present their issued certificate at RedisTLSPort.
+func (s GroupSpec) HasSecondTLSPort() bool {
+	return s.Redis != nil && s.Redis.ReplicationTLS == TLSIssued
+}
+
 // RoutesToRedisTLS reports whether routers connect to the second port of a Redis server.
 func (s GroupSpec) RoutesToRedisTLS() bool {
-	return s.Redis != nil && s.Redis.ReplicationTLS == TLSIssued && s.Listen != nil && s.Listen.BackendTLS == BackendTLSVerifyFull
+	return s.HasSecondTLSPort() && s.Listen != nil && s.Listen.BackendTLS == BackendTLSVerifyFull
 }
 
 // RedisTLSPortOffset is the distance from a Redis server's port to its second one, which has the issued certificate.

@@ -41,6 +41,26 @@ type Account struct {
 	PasswordFile string
 	// Client is true for the default account for applications.
 	Client bool
+	// Overlap names what accepts the previous password until a rotation is finished. It is empty if nothing does.
+	Overlap string
+}
+
+// Values of Account.Overlap.
+const (
+	OverlapServers = "servers"
+	OverlapRouters = "routers"
+)
+
+// SecretOverlap returns the Overlap that all accounts with a generated secret have in common.
+func (s GroupSpec) SecretOverlap(name string) (overlap string) {
+	for _, a := range s.Accounts() {
+		if a.PasswordFile == SecretRef(name) {
+			if overlap = a.Overlap; overlap == "" {
+				break
+			}
+		}
+	}
+	return overlap
 }
 
 // Accounts returns the database accounts of the group. The first one is Forestall's own.
@@ -108,12 +128,14 @@ type sqlClient struct{ section, passwordFile, user, database string }
 func (c sqlClient) used() bool { return c.passwordFile+c.user+c.database != "" }
 
 // after returns Forestall's own account, followed by the one for applications if it is declared.
-func (c sqlClient) after(own Account) []Account {
+func (c sqlClient) after(own Account, overlap string) []Account {
 	if c.passwordFile == "" {
 		return []Account{own}
 	}
 	user := cmp.Or(c.user, "app")
-	return []Account{own, {Field: c.section + ".client_password_file", User: user, Database: cmp.Or(c.database, user), PasswordFile: c.passwordFile, Client: true}}
+	return []Account{own, {
+		Field: c.section + ".client_password_file", User: user, Database: cmp.Or(c.database, user), PasswordFile: c.passwordFile, Client: true, Overlap: overlap,
+	}}
 }
 
 // validate checks the fields. reserved reports the names of the system's users and databases.
@@ -145,7 +167,11 @@ func (s GroupSpec) postgresClient() sqlClient {
 }
 
 func (s GroupSpec) postgresAccounts() []Account {
-	return s.postgresClient().after(Account{Field: "postgres.password_file", User: cmp.Or(s.Postgres.User, "forestall"), PasswordFile: s.Postgres.PasswordFile})
+	own, overlap := Account{Field: "postgres.password_file", User: cmp.Or(s.Postgres.User, "forestall"), PasswordFile: s.Postgres.PasswordFile}, ""
+	if backend := s.BackendTLS(); backend != "" && backend != BackendTLSDisable && s.Listen.TerminatesPostgresTLS() { // a role has only one password
+		overlap = OverlapRouters
+	}
+	return s.postgresClient().after(own, overlap)
 }
 
 func (s GroupSpec) validatePostgresClient(f *fieldChecker) {
@@ -159,7 +185,7 @@ func (s GroupSpec) mysqlClient() sqlClient {
 }
 
 func (s GroupSpec) mysqlAccounts() []Account {
-	return s.mysqlClient().after(Account{Field: "mysql.password_file", User: "forestall", PasswordFile: s.MySQL.PasswordFile})
+	return s.mysqlClient().after(Account{Field: "mysql.password_file", User: "forestall", PasswordFile: s.MySQL.PasswordFile}, OverlapServers)
 }
 
 func (s GroupSpec) validateMySQLClient(f *fieldChecker) {
@@ -171,10 +197,10 @@ func (s GroupSpec) validateMySQLClient(f *fieldChecker) {
 func (s GroupSpec) redisAccounts() []Account {
 	all := []Account{{Field: "redis.password_file", User: "forestall", PasswordFile: s.Redis.PasswordFile}}
 	if file := s.Redis.ClientPasswordFile; file != "" {
-		all = append(all, Account{Field: "redis.client_password_file", User: "default", PasswordFile: file, Client: true})
+		all = append(all, Account{Field: "redis.client_password_file", User: "default", PasswordFile: file, Client: true, Overlap: OverlapServers})
 	}
 	for i, u := range s.Redis.Users {
-		all = append(all, Account{Field: fmt.Sprintf("redis.users[%d].password_file", i), User: u.Name, PasswordFile: u.PasswordFile})
+		all = append(all, Account{Field: fmt.Sprintf("redis.users[%d].password_file", i), User: u.Name, PasswordFile: u.PasswordFile, Overlap: OverlapServers})
 	}
 	return all
 }

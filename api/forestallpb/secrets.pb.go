@@ -29,11 +29,15 @@ type Secret struct {
 	Group     string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
 	Name      string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	Version   uint64                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`                     // 1, plus the number of rotations.
-	ChangedAt *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=changed_at,json=changedAt,proto3" json:"changed_at,omitempty"` // When this version was generated.
+	ChangedAt *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=changed_at,json=changedAt,proto3" json:"changed_at,omitempty"` // When it was generated, or its last rotation was finished.
 	Users     []string               `protobuf:"bytes,5,rep,name=users,proto3" json:"users,omitempty"`                          // The database accounts that use it. Empty if no spec refers to it.
 	Client    bool                   `protobuf:"varint,6,opt,name=client,proto3" json:"client,omitempty"`                       // It is the password of the account for applications.
 	// Why the value is not yet in effect on every server of the group. Empty once it is.
-	WaitingFor    []string `protobuf:"bytes,7,rep,name=waiting_for,json=waitingFor,proto3" json:"waiting_for,omitempty"`
+	WaitingFor []string `protobuf:"bytes,7,rep,name=waiting_for,json=waitingFor,proto3" json:"waiting_for,omitempty"`
+	// What accepts the previous value after a rotation: "servers", or "routers" for clients that use TLS.
+	// Empty if a rotation ends it at once.
+	Overlap       string `protobuf:"bytes,8,opt,name=overlap,proto3" json:"overlap,omitempty"`
+	PreviousValid bool   `protobuf:"varint,9,opt,name=previous_valid,json=previousValid,proto3" json:"previous_valid,omitempty"` // The last rotation is not finished, so the previous value is still accepted.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -115,6 +119,20 @@ func (x *Secret) GetWaitingFor() []string {
 		return x.WaitingFor
 	}
 	return nil
+}
+
+func (x *Secret) GetOverlap() string {
+	if x != nil {
+		return x.Overlap
+	}
+	return ""
+}
+
+func (x *Secret) GetPreviousValid() bool {
+	if x != nil {
+		return x.PreviousValid
+	}
+	return false
 }
 
 type ListSecretsRequest struct {
@@ -443,6 +461,7 @@ type RotateSecretRequest struct {
 	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	Reason        string                 `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
 	RequestId     string                 `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	Finish        bool                   `protobuf:"varint,5,opt,name=finish,proto3" json:"finish,omitempty"` // Stop accepting the previous value, and generate no new one.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -503,6 +522,13 @@ func (x *RotateSecretRequest) GetRequestId() string {
 		return x.RequestId
 	}
 	return ""
+}
+
+func (x *RotateSecretRequest) GetFinish() bool {
+	if x != nil {
+		return x.Finish
+	}
+	return false
 }
 
 type RotateSecretResponse struct {
@@ -665,6 +691,7 @@ type NodeSecret struct {
 	// Set only in requests: the node's resources that were checked with this version. The value is
 	// empty if the resource accepts the password, and otherwise the reason.
 	Resources     map[string]string `protobuf:"bytes,5,rep,name=resources,proto3" json:"resources,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Previous      string            `protobuf:"bytes,6,opt,name=previous,proto3" json:"previous,omitempty"` // Set only in responses: the previous value, while it stays valid.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -734,16 +761,86 @@ func (x *NodeSecret) GetResources() map[string]string {
 	return nil
 }
 
-type SyncSecretsRequest struct {
+func (x *NodeSecret) GetPrevious() string {
+	if x != nil {
+		return x.Previous
+	}
+	return ""
+}
+
+// PasswordSwap lets a router log in for a client that still has the previous password.
+type PasswordSwap struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Secrets       []*NodeSecret          `protobuf:"bytes,1,rep,name=secrets,proto3" json:"secrets,omitempty"` // All that the node needs.
+	User          string                 `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
+	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"` // Of the secret.
+	Wrapped       []byte                 `protobuf:"bytes,3,opt,name=wrapped,proto3" json:"wrapped,omitempty"`  // The current password, encrypted with the previous one.
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PasswordSwap) Reset() {
+	*x = PasswordSwap{}
+	mi := &file_forestall_v1_secrets_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PasswordSwap) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PasswordSwap) ProtoMessage() {}
+
+func (x *PasswordSwap) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_secrets_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PasswordSwap.ProtoReflect.Descriptor instead.
+func (*PasswordSwap) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_secrets_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *PasswordSwap) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *PasswordSwap) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *PasswordSwap) GetWrapped() []byte {
+	if x != nil {
+		return x.Wrapped
+	}
+	return nil
+}
+
+type SyncSecretsRequest struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Secrets []*NodeSecret          `protobuf:"bytes,1,rep,name=secrets,proto3" json:"secrets,omitempty"` // All that the node needs.
+	// The groups whose logins the node's router performs, each with the version of its PasswordSwap, or 0.
+	Routed        map[string]uint64 `protobuf:"bytes,2,rep,name=routed,proto3" json:"routed,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SyncSecretsRequest) Reset() {
 	*x = SyncSecretsRequest{}
-	mi := &file_forestall_v1_secrets_proto_msgTypes[12]
+	mi := &file_forestall_v1_secrets_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -755,7 +852,7 @@ func (x *SyncSecretsRequest) String() string {
 func (*SyncSecretsRequest) ProtoMessage() {}
 
 func (x *SyncSecretsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_secrets_proto_msgTypes[12]
+	mi := &file_forestall_v1_secrets_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -768,7 +865,7 @@ func (x *SyncSecretsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncSecretsRequest.ProtoReflect.Descriptor instead.
 func (*SyncSecretsRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_secrets_proto_rawDescGZIP(), []int{12}
+	return file_forestall_v1_secrets_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *SyncSecretsRequest) GetSecrets() []*NodeSecret {
@@ -778,16 +875,24 @@ func (x *SyncSecretsRequest) GetSecrets() []*NodeSecret {
 	return nil
 }
 
+func (x *SyncSecretsRequest) GetRouted() map[string]uint64 {
+	if x != nil {
+		return x.Routed
+	}
+	return nil
+}
+
 type SyncSecretsResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Secrets       []*NodeSecret          `protobuf:"bytes,1,rep,name=secrets,proto3" json:"secrets,omitempty"` // Those of the request that exist and that the node may have.
+	state         protoimpl.MessageState   `protogen:"open.v1"`
+	Secrets       []*NodeSecret            `protobuf:"bytes,1,rep,name=secrets,proto3" json:"secrets,omitempty"`                                                                       // Those of the request that exist and that the node may have.
+	Swaps         map[string]*PasswordSwap `protobuf:"bytes,2,rep,name=swaps,proto3" json:"swaps,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // By group.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SyncSecretsResponse) Reset() {
 	*x = SyncSecretsResponse{}
-	mi := &file_forestall_v1_secrets_proto_msgTypes[13]
+	mi := &file_forestall_v1_secrets_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -799,7 +904,7 @@ func (x *SyncSecretsResponse) String() string {
 func (*SyncSecretsResponse) ProtoMessage() {}
 
 func (x *SyncSecretsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_secrets_proto_msgTypes[13]
+	mi := &file_forestall_v1_secrets_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -812,7 +917,7 @@ func (x *SyncSecretsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncSecretsResponse.ProtoReflect.Descriptor instead.
 func (*SyncSecretsResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_secrets_proto_rawDescGZIP(), []int{13}
+	return file_forestall_v1_secrets_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *SyncSecretsResponse) GetSecrets() []*NodeSecret {
@@ -822,11 +927,18 @@ func (x *SyncSecretsResponse) GetSecrets() []*NodeSecret {
 	return nil
 }
 
+func (x *SyncSecretsResponse) GetSwaps() map[string]*PasswordSwap {
+	if x != nil {
+		return x.Swaps
+	}
+	return nil
+}
+
 var File_forestall_v1_secrets_proto protoreflect.FileDescriptor
 
 const file_forestall_v1_secrets_proto_rawDesc = "" +
 	"\n" +
-	"\x1aforestall/v1/secrets.proto\x12\fforestall.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xd6\x01\n" +
+	"\x1aforestall/v1/secrets.proto\x12\fforestall.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x97\x02\n" +
 	"\x06Secret\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -836,7 +948,9 @@ const file_forestall_v1_secrets_proto_rawDesc = "" +
 	"\x05users\x18\x05 \x03(\tR\x05users\x12\x16\n" +
 	"\x06client\x18\x06 \x01(\bR\x06client\x12\x1f\n" +
 	"\vwaiting_for\x18\a \x03(\tR\n" +
-	"waitingFor\"*\n" +
+	"waitingFor\x12\x18\n" +
+	"\aoverlap\x18\b \x01(\tR\aoverlap\x12%\n" +
+	"\x0eprevious_valid\x18\t \x01(\bR\rpreviousValid\"*\n" +
 	"\x12ListSecretsRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\"E\n" +
 	"\x13ListSecretsResponse\x12.\n" +
@@ -856,13 +970,14 @@ const file_forestall_v1_secrets_proto_rawDesc = "" +
 	"\x06reason\x18\x03 \x01(\tR\x06reason\"Z\n" +
 	"\x14RevealSecretResponse\x12,\n" +
 	"\x06secret\x18\x01 \x01(\v2\x14.forestall.v1.SecretR\x06secret\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value\"v\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value\"\x8e\x01\n" +
 	"\x13RotateSecretRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
 	"\x06reason\x18\x03 \x01(\tR\x06reason\x12\x1d\n" +
 	"\n" +
-	"request_id\x18\x04 \x01(\tR\trequestId\"D\n" +
+	"request_id\x18\x04 \x01(\tR\trequestId\x12\x16\n" +
+	"\x06finish\x18\x05 \x01(\bR\x06finish\"D\n" +
 	"\x14RotateSecretResponse\x12,\n" +
 	"\x06secret\x18\x01 \x01(\v2\x14.forestall.v1.SecretR\x06secret\"v\n" +
 	"\x13DeleteSecretRequest\x12\x14\n" +
@@ -871,21 +986,35 @@ const file_forestall_v1_secrets_proto_rawDesc = "" +
 	"\x06reason\x18\x03 \x01(\tR\x06reason\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x04 \x01(\tR\trequestId\"\x16\n" +
-	"\x14DeleteSecretResponse\"\xe9\x01\n" +
+	"\x14DeleteSecretResponse\"\x85\x02\n" +
 	"\n" +
 	"NodeSecret\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
 	"\x06sealed\x18\x03 \x01(\fR\x06sealed\x12\x14\n" +
 	"\x05value\x18\x04 \x01(\tR\x05value\x12E\n" +
-	"\tresources\x18\x05 \x03(\v2'.forestall.v1.NodeSecret.ResourcesEntryR\tresources\x1a<\n" +
+	"\tresources\x18\x05 \x03(\v2'.forestall.v1.NodeSecret.ResourcesEntryR\tresources\x12\x1a\n" +
+	"\bprevious\x18\x06 \x01(\tR\bprevious\x1a<\n" +
 	"\x0eResourcesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"H\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"V\n" +
+	"\fPasswordSwap\x12\x12\n" +
+	"\x04user\x18\x01 \x01(\tR\x04user\x12\x18\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x18\n" +
+	"\awrapped\x18\x03 \x01(\fR\awrapped\"\xc9\x01\n" +
 	"\x12SyncSecretsRequest\x122\n" +
-	"\asecrets\x18\x01 \x03(\v2\x18.forestall.v1.NodeSecretR\asecrets\"I\n" +
+	"\asecrets\x18\x01 \x03(\v2\x18.forestall.v1.NodeSecretR\asecrets\x12D\n" +
+	"\x06routed\x18\x02 \x03(\v2,.forestall.v1.SyncSecretsRequest.RoutedEntryR\x06routed\x1a9\n" +
+	"\vRoutedEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xe3\x01\n" +
 	"\x13SyncSecretsResponse\x122\n" +
-	"\asecrets\x18\x01 \x03(\v2\x18.forestall.v1.NodeSecretR\asecrets2\xe1\x05\n" +
+	"\asecrets\x18\x01 \x03(\v2\x18.forestall.v1.NodeSecretR\asecrets\x12B\n" +
+	"\x05swaps\x18\x02 \x03(\v2,.forestall.v1.SyncSecretsResponse.SwapsEntryR\x05swaps\x1aT\n" +
+	"\n" +
+	"SwapsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x120\n" +
+	"\x05value\x18\x02 \x01(\v2\x1a.forestall.v1.PasswordSwapR\x05value:\x028\x012\xe1\x05\n" +
 	"\aSecrets\x12g\n" +
 	"\vListSecrets\x12 .forestall.v1.ListSecretsRequest\x1a!.forestall.v1.ListSecretsResponse\"\x13\x82\xd3\xe4\x93\x02\r\x12\v/v1/secrets\x12|\n" +
 	"\fCreateSecret\x12!.forestall.v1.CreateSecretRequest\x1a\".forestall.v1.CreateSecretResponse\"%\x82\xd3\xe4\x93\x02\x1f:\x01*\"\x1a/v1/groups/{group}/secrets\x12\x8a\x01\n" +
@@ -906,7 +1035,7 @@ func file_forestall_v1_secrets_proto_rawDescGZIP() []byte {
 	return file_forestall_v1_secrets_proto_rawDescData
 }
 
-var file_forestall_v1_secrets_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_forestall_v1_secrets_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_forestall_v1_secrets_proto_goTypes = []any{
 	(*Secret)(nil),                // 0: forestall.v1.Secret
 	(*ListSecretsRequest)(nil),    // 1: forestall.v1.ListSecretsRequest
@@ -920,37 +1049,43 @@ var file_forestall_v1_secrets_proto_goTypes = []any{
 	(*DeleteSecretRequest)(nil),   // 9: forestall.v1.DeleteSecretRequest
 	(*DeleteSecretResponse)(nil),  // 10: forestall.v1.DeleteSecretResponse
 	(*NodeSecret)(nil),            // 11: forestall.v1.NodeSecret
-	(*SyncSecretsRequest)(nil),    // 12: forestall.v1.SyncSecretsRequest
-	(*SyncSecretsResponse)(nil),   // 13: forestall.v1.SyncSecretsResponse
-	nil,                           // 14: forestall.v1.NodeSecret.ResourcesEntry
-	(*timestamppb.Timestamp)(nil), // 15: google.protobuf.Timestamp
+	(*PasswordSwap)(nil),          // 12: forestall.v1.PasswordSwap
+	(*SyncSecretsRequest)(nil),    // 13: forestall.v1.SyncSecretsRequest
+	(*SyncSecretsResponse)(nil),   // 14: forestall.v1.SyncSecretsResponse
+	nil,                           // 15: forestall.v1.NodeSecret.ResourcesEntry
+	nil,                           // 16: forestall.v1.SyncSecretsRequest.RoutedEntry
+	nil,                           // 17: forestall.v1.SyncSecretsResponse.SwapsEntry
+	(*timestamppb.Timestamp)(nil), // 18: google.protobuf.Timestamp
 }
 var file_forestall_v1_secrets_proto_depIdxs = []int32{
-	15, // 0: forestall.v1.Secret.changed_at:type_name -> google.protobuf.Timestamp
+	18, // 0: forestall.v1.Secret.changed_at:type_name -> google.protobuf.Timestamp
 	0,  // 1: forestall.v1.ListSecretsResponse.secrets:type_name -> forestall.v1.Secret
 	0,  // 2: forestall.v1.CreateSecretResponse.secret:type_name -> forestall.v1.Secret
 	0,  // 3: forestall.v1.RevealSecretResponse.secret:type_name -> forestall.v1.Secret
 	0,  // 4: forestall.v1.RotateSecretResponse.secret:type_name -> forestall.v1.Secret
-	14, // 5: forestall.v1.NodeSecret.resources:type_name -> forestall.v1.NodeSecret.ResourcesEntry
+	15, // 5: forestall.v1.NodeSecret.resources:type_name -> forestall.v1.NodeSecret.ResourcesEntry
 	11, // 6: forestall.v1.SyncSecretsRequest.secrets:type_name -> forestall.v1.NodeSecret
-	11, // 7: forestall.v1.SyncSecretsResponse.secrets:type_name -> forestall.v1.NodeSecret
-	1,  // 8: forestall.v1.Secrets.ListSecrets:input_type -> forestall.v1.ListSecretsRequest
-	3,  // 9: forestall.v1.Secrets.CreateSecret:input_type -> forestall.v1.CreateSecretRequest
-	5,  // 10: forestall.v1.Secrets.RevealSecret:input_type -> forestall.v1.RevealSecretRequest
-	7,  // 11: forestall.v1.Secrets.RotateSecret:input_type -> forestall.v1.RotateSecretRequest
-	9,  // 12: forestall.v1.Secrets.DeleteSecret:input_type -> forestall.v1.DeleteSecretRequest
-	12, // 13: forestall.v1.Secrets.SyncSecrets:input_type -> forestall.v1.SyncSecretsRequest
-	2,  // 14: forestall.v1.Secrets.ListSecrets:output_type -> forestall.v1.ListSecretsResponse
-	4,  // 15: forestall.v1.Secrets.CreateSecret:output_type -> forestall.v1.CreateSecretResponse
-	6,  // 16: forestall.v1.Secrets.RevealSecret:output_type -> forestall.v1.RevealSecretResponse
-	8,  // 17: forestall.v1.Secrets.RotateSecret:output_type -> forestall.v1.RotateSecretResponse
-	10, // 18: forestall.v1.Secrets.DeleteSecret:output_type -> forestall.v1.DeleteSecretResponse
-	13, // 19: forestall.v1.Secrets.SyncSecrets:output_type -> forestall.v1.SyncSecretsResponse
-	14, // [14:20] is the sub-list for method output_type
-	8,  // [8:14] is the sub-list for method input_type
-	8,  // [8:8] is the sub-list for extension type_name
-	8,  // [8:8] is the sub-list for extension extendee
-	0,  // [0:8] is the sub-list for field type_name
+	16, // 7: forestall.v1.SyncSecretsRequest.routed:type_name -> forestall.v1.SyncSecretsRequest.RoutedEntry
+	11, // 8: forestall.v1.SyncSecretsResponse.secrets:type_name -> forestall.v1.NodeSecret
+	17, // 9: forestall.v1.SyncSecretsResponse.swaps:type_name -> forestall.v1.SyncSecretsResponse.SwapsEntry
+	12, // 10: forestall.v1.SyncSecretsResponse.SwapsEntry.value:type_name -> forestall.v1.PasswordSwap
+	1,  // 11: forestall.v1.Secrets.ListSecrets:input_type -> forestall.v1.ListSecretsRequest
+	3,  // 12: forestall.v1.Secrets.CreateSecret:input_type -> forestall.v1.CreateSecretRequest
+	5,  // 13: forestall.v1.Secrets.RevealSecret:input_type -> forestall.v1.RevealSecretRequest
+	7,  // 14: forestall.v1.Secrets.RotateSecret:input_type -> forestall.v1.RotateSecretRequest
+	9,  // 15: forestall.v1.Secrets.DeleteSecret:input_type -> forestall.v1.DeleteSecretRequest
+	13, // 16: forestall.v1.Secrets.SyncSecrets:input_type -> forestall.v1.SyncSecretsRequest
+	2,  // 17: forestall.v1.Secrets.ListSecrets:output_type -> forestall.v1.ListSecretsResponse
+	4,  // 18: forestall.v1.Secrets.CreateSecret:output_type -> forestall.v1.CreateSecretResponse
+	6,  // 19: forestall.v1.Secrets.RevealSecret:output_type -> forestall.v1.RevealSecretResponse
+	8,  // 20: forestall.v1.Secrets.RotateSecret:output_type -> forestall.v1.RotateSecretResponse
+	10, // 21: forestall.v1.Secrets.DeleteSecret:output_type -> forestall.v1.DeleteSecretResponse
+	14, // 22: forestall.v1.Secrets.SyncSecrets:output_type -> forestall.v1.SyncSecretsResponse
+	17, // [17:23] is the sub-list for method output_type
+	11, // [11:17] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_secrets_proto_init() }
@@ -964,7 +1099,7 @@ func file_forestall_v1_secrets_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forestall_v1_secrets_proto_rawDesc), len(file_forestall_v1_secrets_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   15,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

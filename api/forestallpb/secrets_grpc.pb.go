@@ -41,8 +41,8 @@ type SecretsClient interface {
 	CreateSecret(ctx context.Context, in *CreateSecretRequest, opts ...grpc.CallOption) (*CreateSecretResponse, error)
 	// RevealSecret returns a secret's value. Every call is recorded in the audit log.
 	RevealSecret(ctx context.Context, in *RevealSecretRequest, opts ...grpc.CallOption) (*RevealSecretResponse, error)
-	// RotateSecret generates a new value, which the agents then set in the database. ListSecrets
-	// reports the progress.
+	// RotateSecret generates a new value, which the agents then set in the database, or ends the
+	// overlap with the previous value. ListSecrets reports the progress.
 	RotateSecret(ctx context.Context, in *RotateSecretRequest, opts ...grpc.CallOption) (*RotateSecretResponse, error)
 	// DeleteSecret deletes a secret that its group's spec does not refer to.
 	DeleteSecret(ctx context.Context, in *DeleteSecretRequest, opts ...grpc.CallOption) (*DeleteSecretResponse, error)
@@ -132,8 +132,8 @@ type SecretsServer interface {
 	CreateSecret(context.Context, *CreateSecretRequest) (*CreateSecretResponse, error)
 	// RevealSecret returns a secret's value. Every call is recorded in the audit log.
 	RevealSecret(context.Context, *RevealSecretRequest) (*RevealSecretResponse, error)
-	// RotateSecret generates a new value, which the agents then set in the database. ListSecrets
-	// reports the progress.
+	// RotateSecret generates a new value, which the agents then set in the database, or ends the
+	// overlap with the previous value. ListSecrets reports the progress.
 	RotateSecret(context.Context, *RotateSecretRequest) (*RotateSecretResponse, error)
 	// DeleteSecret deletes a secret that its group's spec does not refer to.
 	DeleteSecret(context.Context, *DeleteSecretRequest) (*DeleteSecretResponse, error)

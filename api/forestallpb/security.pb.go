@@ -1348,6 +1348,110 @@ func (x *SyncKeysResponse) GetWorkloadCaBundle() []byte {
 	return nil
 }
 
+type IssueMigrationCertificateRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Group         string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"` // Its current operation must involve the caller's node.
+	Csr           []byte                 `protobuf:"bytes,2,opt,name=csr,proto3" json:"csr,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *IssueMigrationCertificateRequest) Reset() {
+	*x = IssueMigrationCertificateRequest{}
+	mi := &file_forestall_v1_security_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *IssueMigrationCertificateRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*IssueMigrationCertificateRequest) ProtoMessage() {}
+
+func (x *IssueMigrationCertificateRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_security_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use IssueMigrationCertificateRequest.ProtoReflect.Descriptor instead.
+func (*IssueMigrationCertificateRequest) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_security_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *IssueMigrationCertificateRequest) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
+}
+
+func (x *IssueMigrationCertificateRequest) GetCsr() []byte {
+	if x != nil {
+		return x.Csr
+	}
+	return nil
+}
+
+type IssueMigrationCertificateResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Certificate   []byte                 `protobuf:"bytes,1,opt,name=certificate,proto3" json:"certificate,omitempty"`
+	CaBundle      []byte                 `protobuf:"bytes,2,opt,name=ca_bundle,json=caBundle,proto3" json:"ca_bundle,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *IssueMigrationCertificateResponse) Reset() {
+	*x = IssueMigrationCertificateResponse{}
+	mi := &file_forestall_v1_security_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *IssueMigrationCertificateResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*IssueMigrationCertificateResponse) ProtoMessage() {}
+
+func (x *IssueMigrationCertificateResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_security_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use IssueMigrationCertificateResponse.ProtoReflect.Descriptor instead.
+func (*IssueMigrationCertificateResponse) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_security_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *IssueMigrationCertificateResponse) GetCertificate() []byte {
+	if x != nil {
+		return x.Certificate
+	}
+	return nil
+}
+
+func (x *IssueMigrationCertificateResponse) GetCaBundle() []byte {
+	if x != nil {
+		return x.CaBundle
+	}
+	return nil
+}
+
 type GetServerKeysRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1356,7 +1460,7 @@ type GetServerKeysRequest struct {
 
 func (x *GetServerKeysRequest) Reset() {
 	*x = GetServerKeysRequest{}
-	mi := &file_forestall_v1_security_proto_msgTypes[22]
+	mi := &file_forestall_v1_security_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1368,7 +1472,7 @@ func (x *GetServerKeysRequest) String() string {
 func (*GetServerKeysRequest) ProtoMessage() {}
 
 func (x *GetServerKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_security_proto_msgTypes[22]
+	mi := &file_forestall_v1_security_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1381,7 +1485,7 @@ func (x *GetServerKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetServerKeysRequest.ProtoReflect.Descriptor instead.
 func (*GetServerKeysRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_security_proto_rawDescGZIP(), []int{22}
+	return file_forestall_v1_security_proto_rawDescGZIP(), []int{24}
 }
 
 type GetServerKeysResponse struct {
@@ -1394,7 +1498,7 @@ type GetServerKeysResponse struct {
 
 func (x *GetServerKeysResponse) Reset() {
 	*x = GetServerKeysResponse{}
-	mi := &file_forestall_v1_security_proto_msgTypes[23]
+	mi := &file_forestall_v1_security_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1406,7 +1510,7 @@ func (x *GetServerKeysResponse) String() string {
 func (*GetServerKeysResponse) ProtoMessage() {}
 
 func (x *GetServerKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_security_proto_msgTypes[23]
+	mi := &file_forestall_v1_security_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1419,7 +1523,7 @@ func (x *GetServerKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetServerKeysResponse.ProtoReflect.Descriptor instead.
 func (*GetServerKeysResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_security_proto_rawDescGZIP(), []int{23}
+	return file_forestall_v1_security_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *GetServerKeysResponse) GetGeneration() uint64 {
@@ -1445,7 +1549,7 @@ type CopyAuditLogRequest struct {
 
 func (x *CopyAuditLogRequest) Reset() {
 	*x = CopyAuditLogRequest{}
-	mi := &file_forestall_v1_security_proto_msgTypes[24]
+	mi := &file_forestall_v1_security_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1457,7 +1561,7 @@ func (x *CopyAuditLogRequest) String() string {
 func (*CopyAuditLogRequest) ProtoMessage() {}
 
 func (x *CopyAuditLogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_security_proto_msgTypes[24]
+	mi := &file_forestall_v1_security_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1470,7 +1574,7 @@ func (x *CopyAuditLogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyAuditLogRequest.ProtoReflect.Descriptor instead.
 func (*CopyAuditLogRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_security_proto_rawDescGZIP(), []int{24}
+	return file_forestall_v1_security_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *CopyAuditLogRequest) GetOffsets() map[string]int64 {
@@ -1491,7 +1595,7 @@ type CopyAuditLogResponse struct {
 
 func (x *CopyAuditLogResponse) Reset() {
 	*x = CopyAuditLogResponse{}
-	mi := &file_forestall_v1_security_proto_msgTypes[25]
+	mi := &file_forestall_v1_security_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1503,7 +1607,7 @@ func (x *CopyAuditLogResponse) String() string {
 func (*CopyAuditLogResponse) ProtoMessage() {}
 
 func (x *CopyAuditLogResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_security_proto_msgTypes[25]
+	mi := &file_forestall_v1_security_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1516,7 +1620,7 @@ func (x *CopyAuditLogResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyAuditLogResponse.ProtoReflect.Descriptor instead.
 func (*CopyAuditLogResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_security_proto_rawDescGZIP(), []int{25}
+	return file_forestall_v1_security_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *CopyAuditLogResponse) GetLines() []byte {
@@ -1644,7 +1748,13 @@ const file_forestall_v1_security_proto_rawDesc = "" +
 	"\vgossip_keys\x18\x03 \x03(\fR\n" +
 	"gossipKeys\x121\n" +
 	"\x14workload_certificate\x18\x04 \x01(\fR\x13workloadCertificate\x12,\n" +
-	"\x12workload_ca_bundle\x18\x05 \x01(\fR\x10workloadCaBundle\"\x16\n" +
+	"\x12workload_ca_bundle\x18\x05 \x01(\fR\x10workloadCaBundle\"J\n" +
+	" IssueMigrationCertificateRequest\x12\x14\n" +
+	"\x05group\x18\x01 \x01(\tR\x05group\x12\x10\n" +
+	"\x03csr\x18\x02 \x01(\fR\x03csr\"b\n" +
+	"!IssueMigrationCertificateResponse\x12 \n" +
+	"\vcertificate\x18\x01 \x01(\fR\vcertificate\x12\x1b\n" +
+	"\tca_bundle\x18\x02 \x01(\fR\bcaBundle\"\x16\n" +
 	"\x14GetServerKeysRequest\"N\n" +
 	"\x15GetServerKeysResponse\x12\x1e\n" +
 	"\n" +
@@ -1659,8 +1769,7 @@ const file_forestall_v1_security_proto_rawDesc = "" +
 	"\x14CopyAuditLogResponse\x12\x14\n" +
 	"\x05lines\x18\x01 \x01(\fR\x05lines\x12\x12\n" +
 	"\x04file\x18\x02 \x01(\tR\x04file\x12\x16\n" +
-	"\x06offset\x18\x03 \x01(\x03R\x06offset2\xb9\n" +
-	"\n" +
+	"\x06offset\x18\x03 \x01(\x03R\x06offset2\xb7\v\n" +
 	"\bSecurity\x12z\n" +
 	"\x11GetSecurityStatus\x12&.forestall.v1.GetSecurityStatusRequest\x1a'.forestall.v1.GetSecurityStatusResponse\"\x14\x82\xd3\xe4\x93\x02\x0e\x12\f/v1/security\x12o\n" +
 	"\n" +
@@ -1674,7 +1783,8 @@ const file_forestall_v1_security_proto_rawDesc = "" +
 	"\tStartOIDC\x12\x1e.forestall.v1.StartOIDCRequest\x1a\x1f.forestall.v1.StartOIDCResponse\"\x19\x82\xd3\xe4\x93\x02\x13:\x01*\"\x0e/v1/oidc:start\x12k\n" +
 	"\n" +
 	"FinishOIDC\x12\x1f.forestall.v1.FinishOIDCRequest\x1a .forestall.v1.FinishOIDCResponse\"\x1a\x82\xd3\xe4\x93\x02\x14:\x01*\"\x0f/v1/oidc:finish\x12I\n" +
-	"\bSyncKeys\x12\x1d.forestall.v1.SyncKeysRequest\x1a\x1e.forestall.v1.SyncKeysResponse\x12X\n" +
+	"\bSyncKeys\x12\x1d.forestall.v1.SyncKeysRequest\x1a\x1e.forestall.v1.SyncKeysResponse\x12|\n" +
+	"\x19IssueMigrationCertificate\x12..forestall.v1.IssueMigrationCertificateRequest\x1a/.forestall.v1.IssueMigrationCertificateResponse\x12X\n" +
 	"\rGetServerKeys\x12\".forestall.v1.GetServerKeysRequest\x1a#.forestall.v1.GetServerKeysResponse\x12U\n" +
 	"\fCopyAuditLog\x12!.forestall.v1.CopyAuditLogRequest\x1a\".forestall.v1.CopyAuditLogResponseB0Z.github.com/forestall/forestall/api/forestallpbb\x06proto3"
 
@@ -1690,50 +1800,52 @@ func file_forestall_v1_security_proto_rawDescGZIP() []byte {
 	return file_forestall_v1_security_proto_rawDescData
 }
 
-var file_forestall_v1_security_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
+var file_forestall_v1_security_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
 var file_forestall_v1_security_proto_goTypes = []any{
-	(*GetSecurityStatusRequest)(nil),  // 0: forestall.v1.GetSecurityStatusRequest
-	(*GetSecurityStatusResponse)(nil), // 1: forestall.v1.GetSecurityStatusResponse
-	(*RotateKeysRequest)(nil),         // 2: forestall.v1.RotateKeysRequest
-	(*RotateKeysResponse)(nil),        // 3: forestall.v1.RotateKeysResponse
-	(*SetApprovalPolicyRequest)(nil),  // 4: forestall.v1.SetApprovalPolicyRequest
-	(*SetApprovalPolicyResponse)(nil), // 5: forestall.v1.SetApprovalPolicyResponse
-	(*ApprovalRequest)(nil),           // 6: forestall.v1.ApprovalRequest
-	(*ListApprovalsRequest)(nil),      // 7: forestall.v1.ListApprovalsRequest
-	(*ListApprovalsResponse)(nil),     // 8: forestall.v1.ListApprovalsResponse
-	(*ReviewApprovalRequest)(nil),     // 9: forestall.v1.ReviewApprovalRequest
-	(*ReviewApprovalResponse)(nil),    // 10: forestall.v1.ReviewApprovalResponse
-	(*AuditRecord)(nil),               // 11: forestall.v1.AuditRecord
-	(*ListAuditRecordsRequest)(nil),   // 12: forestall.v1.ListAuditRecordsRequest
-	(*ListAuditRecordsResponse)(nil),  // 13: forestall.v1.ListAuditRecordsResponse
-	(*GetSignInMethodsRequest)(nil),   // 14: forestall.v1.GetSignInMethodsRequest
-	(*GetSignInMethodsResponse)(nil),  // 15: forestall.v1.GetSignInMethodsResponse
-	(*StartOIDCRequest)(nil),          // 16: forestall.v1.StartOIDCRequest
-	(*StartOIDCResponse)(nil),         // 17: forestall.v1.StartOIDCResponse
-	(*FinishOIDCRequest)(nil),         // 18: forestall.v1.FinishOIDCRequest
-	(*FinishOIDCResponse)(nil),        // 19: forestall.v1.FinishOIDCResponse
-	(*SyncKeysRequest)(nil),           // 20: forestall.v1.SyncKeysRequest
-	(*SyncKeysResponse)(nil),          // 21: forestall.v1.SyncKeysResponse
-	(*GetServerKeysRequest)(nil),      // 22: forestall.v1.GetServerKeysRequest
-	(*GetServerKeysResponse)(nil),     // 23: forestall.v1.GetServerKeysResponse
-	(*CopyAuditLogRequest)(nil),       // 24: forestall.v1.CopyAuditLogRequest
-	(*CopyAuditLogResponse)(nil),      // 25: forestall.v1.CopyAuditLogResponse
-	nil,                               // 26: forestall.v1.CopyAuditLogRequest.OffsetsEntry
-	(*timestamppb.Timestamp)(nil),     // 27: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),       // 28: google.protobuf.Duration
+	(*GetSecurityStatusRequest)(nil),          // 0: forestall.v1.GetSecurityStatusRequest
+	(*GetSecurityStatusResponse)(nil),         // 1: forestall.v1.GetSecurityStatusResponse
+	(*RotateKeysRequest)(nil),                 // 2: forestall.v1.RotateKeysRequest
+	(*RotateKeysResponse)(nil),                // 3: forestall.v1.RotateKeysResponse
+	(*SetApprovalPolicyRequest)(nil),          // 4: forestall.v1.SetApprovalPolicyRequest
+	(*SetApprovalPolicyResponse)(nil),         // 5: forestall.v1.SetApprovalPolicyResponse
+	(*ApprovalRequest)(nil),                   // 6: forestall.v1.ApprovalRequest
+	(*ListApprovalsRequest)(nil),              // 7: forestall.v1.ListApprovalsRequest
+	(*ListApprovalsResponse)(nil),             // 8: forestall.v1.ListApprovalsResponse
+	(*ReviewApprovalRequest)(nil),             // 9: forestall.v1.ReviewApprovalRequest
+	(*ReviewApprovalResponse)(nil),            // 10: forestall.v1.ReviewApprovalResponse
+	(*AuditRecord)(nil),                       // 11: forestall.v1.AuditRecord
+	(*ListAuditRecordsRequest)(nil),           // 12: forestall.v1.ListAuditRecordsRequest
+	(*ListAuditRecordsResponse)(nil),          // 13: forestall.v1.ListAuditRecordsResponse
+	(*GetSignInMethodsRequest)(nil),           // 14: forestall.v1.GetSignInMethodsRequest
+	(*GetSignInMethodsResponse)(nil),          // 15: forestall.v1.GetSignInMethodsResponse
+	(*StartOIDCRequest)(nil),                  // 16: forestall.v1.StartOIDCRequest
+	(*StartOIDCResponse)(nil),                 // 17: forestall.v1.StartOIDCResponse
+	(*FinishOIDCRequest)(nil),                 // 18: forestall.v1.FinishOIDCRequest
+	(*FinishOIDCResponse)(nil),                // 19: forestall.v1.FinishOIDCResponse
+	(*SyncKeysRequest)(nil),                   // 20: forestall.v1.SyncKeysRequest
+	(*SyncKeysResponse)(nil),                  // 21: forestall.v1.SyncKeysResponse
+	(*IssueMigrationCertificateRequest)(nil),  // 22: forestall.v1.IssueMigrationCertificateRequest
+	(*IssueMigrationCertificateResponse)(nil), // 23: forestall.v1.IssueMigrationCertificateResponse
+	(*GetServerKeysRequest)(nil),              // 24: forestall.v1.GetServerKeysRequest
+	(*GetServerKeysResponse)(nil),             // 25: forestall.v1.GetServerKeysResponse
+	(*CopyAuditLogRequest)(nil),               // 26: forestall.v1.CopyAuditLogRequest
+	(*CopyAuditLogResponse)(nil),              // 27: forestall.v1.CopyAuditLogResponse
+	nil,                                       // 28: forestall.v1.CopyAuditLogRequest.OffsetsEntry
+	(*timestamppb.Timestamp)(nil),             // 29: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),               // 30: google.protobuf.Duration
 }
 var file_forestall_v1_security_proto_depIdxs = []int32{
-	27, // 0: forestall.v1.GetSecurityStatusResponse.ca_expires_at:type_name -> google.protobuf.Timestamp
-	27, // 1: forestall.v1.GetSecurityStatusResponse.rotated_at:type_name -> google.protobuf.Timestamp
-	28, // 2: forestall.v1.RotateKeysRequest.grace:type_name -> google.protobuf.Duration
-	27, // 3: forestall.v1.ApprovalRequest.created_at:type_name -> google.protobuf.Timestamp
-	27, // 4: forestall.v1.ApprovalRequest.expires_at:type_name -> google.protobuf.Timestamp
+	29, // 0: forestall.v1.GetSecurityStatusResponse.ca_expires_at:type_name -> google.protobuf.Timestamp
+	29, // 1: forestall.v1.GetSecurityStatusResponse.rotated_at:type_name -> google.protobuf.Timestamp
+	30, // 2: forestall.v1.RotateKeysRequest.grace:type_name -> google.protobuf.Duration
+	29, // 3: forestall.v1.ApprovalRequest.created_at:type_name -> google.protobuf.Timestamp
+	29, // 4: forestall.v1.ApprovalRequest.expires_at:type_name -> google.protobuf.Timestamp
 	6,  // 5: forestall.v1.ListApprovalsResponse.approvals:type_name -> forestall.v1.ApprovalRequest
 	6,  // 6: forestall.v1.ReviewApprovalResponse.approval:type_name -> forestall.v1.ApprovalRequest
-	27, // 7: forestall.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
-	27, // 8: forestall.v1.ListAuditRecordsRequest.since:type_name -> google.protobuf.Timestamp
+	29, // 7: forestall.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
+	29, // 8: forestall.v1.ListAuditRecordsRequest.since:type_name -> google.protobuf.Timestamp
 	11, // 9: forestall.v1.ListAuditRecordsResponse.records:type_name -> forestall.v1.AuditRecord
-	26, // 10: forestall.v1.CopyAuditLogRequest.offsets:type_name -> forestall.v1.CopyAuditLogRequest.OffsetsEntry
+	28, // 10: forestall.v1.CopyAuditLogRequest.offsets:type_name -> forestall.v1.CopyAuditLogRequest.OffsetsEntry
 	0,  // 11: forestall.v1.Security.GetSecurityStatus:input_type -> forestall.v1.GetSecurityStatusRequest
 	2,  // 12: forestall.v1.Security.RotateKeys:input_type -> forestall.v1.RotateKeysRequest
 	4,  // 13: forestall.v1.Security.SetApprovalPolicy:input_type -> forestall.v1.SetApprovalPolicyRequest
@@ -1744,22 +1856,24 @@ var file_forestall_v1_security_proto_depIdxs = []int32{
 	16, // 18: forestall.v1.Security.StartOIDC:input_type -> forestall.v1.StartOIDCRequest
 	18, // 19: forestall.v1.Security.FinishOIDC:input_type -> forestall.v1.FinishOIDCRequest
 	20, // 20: forestall.v1.Security.SyncKeys:input_type -> forestall.v1.SyncKeysRequest
-	22, // 21: forestall.v1.Security.GetServerKeys:input_type -> forestall.v1.GetServerKeysRequest
-	24, // 22: forestall.v1.Security.CopyAuditLog:input_type -> forestall.v1.CopyAuditLogRequest
-	1,  // 23: forestall.v1.Security.GetSecurityStatus:output_type -> forestall.v1.GetSecurityStatusResponse
-	3,  // 24: forestall.v1.Security.RotateKeys:output_type -> forestall.v1.RotateKeysResponse
-	5,  // 25: forestall.v1.Security.SetApprovalPolicy:output_type -> forestall.v1.SetApprovalPolicyResponse
-	8,  // 26: forestall.v1.Security.ListApprovals:output_type -> forestall.v1.ListApprovalsResponse
-	10, // 27: forestall.v1.Security.ReviewApproval:output_type -> forestall.v1.ReviewApprovalResponse
-	13, // 28: forestall.v1.Security.ListAuditRecords:output_type -> forestall.v1.ListAuditRecordsResponse
-	15, // 29: forestall.v1.Security.GetSignInMethods:output_type -> forestall.v1.GetSignInMethodsResponse
-	17, // 30: forestall.v1.Security.StartOIDC:output_type -> forestall.v1.StartOIDCResponse
-	19, // 31: forestall.v1.Security.FinishOIDC:output_type -> forestall.v1.FinishOIDCResponse
-	21, // 32: forestall.v1.Security.SyncKeys:output_type -> forestall.v1.SyncKeysResponse
-	23, // 33: forestall.v1.Security.GetServerKeys:output_type -> forestall.v1.GetServerKeysResponse
-	25, // 34: forestall.v1.Security.CopyAuditLog:output_type -> forestall.v1.CopyAuditLogResponse
-	23, // [23:35] is the sub-list for method output_type
-	11, // [11:23] is the sub-list for method input_type
+	22, // 21: forestall.v1.Security.IssueMigrationCertificate:input_type -> forestall.v1.IssueMigrationCertificateRequest
+	24, // 22: forestall.v1.Security.GetServerKeys:input_type -> forestall.v1.GetServerKeysRequest
+	26, // 23: forestall.v1.Security.CopyAuditLog:input_type -> forestall.v1.CopyAuditLogRequest
+	1,  // 24: forestall.v1.Security.GetSecurityStatus:output_type -> forestall.v1.GetSecurityStatusResponse
+	3,  // 25: forestall.v1.Security.RotateKeys:output_type -> forestall.v1.RotateKeysResponse
+	5,  // 26: forestall.v1.Security.SetApprovalPolicy:output_type -> forestall.v1.SetApprovalPolicyResponse
+	8,  // 27: forestall.v1.Security.ListApprovals:output_type -> forestall.v1.ListApprovalsResponse
+	10, // 28: forestall.v1.Security.ReviewApproval:output_type -> forestall.v1.ReviewApprovalResponse
+	13, // 29: forestall.v1.Security.ListAuditRecords:output_type -> forestall.v1.ListAuditRecordsResponse
+	15, // 30: forestall.v1.Security.GetSignInMethods:output_type -> forestall.v1.GetSignInMethodsResponse
+	17, // 31: forestall.v1.Security.StartOIDC:output_type -> forestall.v1.StartOIDCResponse
+	19, // 32: forestall.v1.Security.FinishOIDC:output_type -> forestall.v1.FinishOIDCResponse
+	21, // 33: forestall.v1.Security.SyncKeys:output_type -> forestall.v1.SyncKeysResponse
+	23, // 34: forestall.v1.Security.IssueMigrationCertificate:output_type -> forestall.v1.IssueMigrationCertificateResponse
+	25, // 35: forestall.v1.Security.GetServerKeys:output_type -> forestall.v1.GetServerKeysResponse
+	27, // 36: forestall.v1.Security.CopyAuditLog:output_type -> forestall.v1.CopyAuditLogResponse
+	24, // [24:37] is the sub-list for method output_type
+	11, // [11:24] is the sub-list for method input_type
 	11, // [11:11] is the sub-list for extension type_name
 	11, // [11:11] is the sub-list for extension extendee
 	0,  // [0:11] is the sub-list for field type_name
@@ -1776,7 +1890,7 @@ func file_forestall_v1_security_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forestall_v1_security_proto_rawDesc), len(file_forestall_v1_security_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   27,
+			NumMessages:   29,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -19,18 +19,19 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Security_GetSecurityStatus_FullMethodName = "/forestall.v1.Security/GetSecurityStatus"
-	Security_RotateKeys_FullMethodName        = "/forestall.v1.Security/RotateKeys"
-	Security_SetApprovalPolicy_FullMethodName = "/forestall.v1.Security/SetApprovalPolicy"
-	Security_ListApprovals_FullMethodName     = "/forestall.v1.Security/ListApprovals"
-	Security_ReviewApproval_FullMethodName    = "/forestall.v1.Security/ReviewApproval"
-	Security_ListAuditRecords_FullMethodName  = "/forestall.v1.Security/ListAuditRecords"
-	Security_GetSignInMethods_FullMethodName  = "/forestall.v1.Security/GetSignInMethods"
-	Security_StartOIDC_FullMethodName         = "/forestall.v1.Security/StartOIDC"
-	Security_FinishOIDC_FullMethodName        = "/forestall.v1.Security/FinishOIDC"
-	Security_SyncKeys_FullMethodName          = "/forestall.v1.Security/SyncKeys"
-	Security_GetServerKeys_FullMethodName     = "/forestall.v1.Security/GetServerKeys"
-	Security_CopyAuditLog_FullMethodName      = "/forestall.v1.Security/CopyAuditLog"
+	Security_GetSecurityStatus_FullMethodName         = "/forestall.v1.Security/GetSecurityStatus"
+	Security_RotateKeys_FullMethodName                = "/forestall.v1.Security/RotateKeys"
+	Security_SetApprovalPolicy_FullMethodName         = "/forestall.v1.Security/SetApprovalPolicy"
+	Security_ListApprovals_FullMethodName             = "/forestall.v1.Security/ListApprovals"
+	Security_ReviewApproval_FullMethodName            = "/forestall.v1.Security/ReviewApproval"
+	Security_ListAuditRecords_FullMethodName          = "/forestall.v1.Security/ListAuditRecords"
+	Security_GetSignInMethods_FullMethodName          = "/forestall.v1.Security/GetSignInMethods"
+	Security_StartOIDC_FullMethodName                 = "/forestall.v1.Security/StartOIDC"
+	Security_FinishOIDC_FullMethodName                = "/forestall.v1.Security/FinishOIDC"
+	Security_SyncKeys_FullMethodName                  = "/forestall.v1.Security/SyncKeys"
+	Security_IssueMigrationCertificate_FullMethodName = "/forestall.v1.Security/IssueMigrationCertificate"
+	Security_GetServerKeys_FullMethodName             = "/forestall.v1.Security/GetServerKeys"
+	Security_CopyAuditLog_FullMethodName              = "/forestall.v1.Security/CopyAuditLog"
 )
 
 // SecurityClient is the client API for Security service.
@@ -64,6 +65,8 @@ type SecurityClient interface {
 	// SyncKeys gives an agent the current CAs and gossip keys, and a certificate for its
 	// workloads.
 	SyncKeys(ctx context.Context, in *SyncKeysRequest, opts ...grpc.CallOption) (*SyncKeysResponse, error)
+	// IssueMigrationCertificate gives an agent the certificate with which QEMU sends or receives a VM.
+	IssueMigrationCertificate(ctx context.Context, in *IssueMigrationCertificateRequest, opts ...grpc.CallOption) (*IssueMigrationCertificateResponse, error)
 	// GetServerKeys returns the version of the keys that one server has installed. Only
 	// servers call it.
 	GetServerKeys(ctx context.Context, in *GetServerKeysRequest, opts ...grpc.CallOption) (*GetServerKeysResponse, error)
@@ -179,6 +182,16 @@ func (c *securityClient) SyncKeys(ctx context.Context, in *SyncKeysRequest, opts
 	return out, nil
 }
 
+func (c *securityClient) IssueMigrationCertificate(ctx context.Context, in *IssueMigrationCertificateRequest, opts ...grpc.CallOption) (*IssueMigrationCertificateResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(IssueMigrationCertificateResponse)
+	err := c.cc.Invoke(ctx, Security_IssueMigrationCertificate_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *securityClient) GetServerKeys(ctx context.Context, in *GetServerKeysRequest, opts ...grpc.CallOption) (*GetServerKeysResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(GetServerKeysResponse)
@@ -230,6 +243,8 @@ type SecurityServer interface {
 	// SyncKeys gives an agent the current CAs and gossip keys, and a certificate for its
 	// workloads.
 	SyncKeys(context.Context, *SyncKeysRequest) (*SyncKeysResponse, error)
+	// IssueMigrationCertificate gives an agent the certificate with which QEMU sends or receives a VM.
+	IssueMigrationCertificate(context.Context, *IssueMigrationCertificateRequest) (*IssueMigrationCertificateResponse, error)
 	// GetServerKeys returns the version of the keys that one server has installed. Only
 	// servers call it.
 	GetServerKeys(context.Context, *GetServerKeysRequest) (*GetServerKeysResponse, error)
@@ -274,6 +289,9 @@ func (UnimplementedSecurityServer) FinishOIDC(context.Context, *FinishOIDCReques
 }
 func (UnimplementedSecurityServer) SyncKeys(context.Context, *SyncKeysRequest) (*SyncKeysResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method SyncKeys not implemented")
+}
+func (UnimplementedSecurityServer) IssueMigrationCertificate(context.Context, *IssueMigrationCertificateRequest) (*IssueMigrationCertificateResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method IssueMigrationCertificate not implemented")
 }
 func (UnimplementedSecurityServer) GetServerKeys(context.Context, *GetServerKeysRequest) (*GetServerKeysResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetServerKeys not implemented")
@@ -482,6 +500,24 @@ func _Security_SyncKeys_Handler(srv interface{}, ctx context.Context, dec func(i
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Security_IssueMigrationCertificate_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(IssueMigrationCertificateRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(SecurityServer).IssueMigrationCertificate(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Security_IssueMigrationCertificate_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(SecurityServer).IssueMigrationCertificate(ctx, req.(*IssueMigrationCertificateRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Security_GetServerKeys_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(GetServerKeysRequest)
 	if err := dec(in); err != nil {
@@ -564,6 +600,10 @@ var Security_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "SyncKeys",
 			Handler:    _Security_SyncKeys_Handler,
+		},
+		{
+			MethodName: "IssueMigrationCertificate",
+			Handler:    _Security_IssueMigrationCertificate_Handler,
 		},
 		{
 			MethodName: "GetServerKeys",

@@ -1675,6 +1675,7 @@ type ContainerSpec struct {
 	Volumes       []string               `protobuf:"bytes,4,rep,name=volumes,proto3" json:"volumes,omitempty"` // SOURCE:TARGET or SOURCE:TARGET:ro
 	HostNetwork   bool                   `protobuf:"varint,5,opt,name=host_network,json=hostNetwork,proto3" json:"host_network,omitempty"`
 	Privileged    bool                   `protobuf:"varint,6,opt,name=privileged,proto3" json:"privileged,omitempty"`
+	Publish       string                 `protobuf:"bytes,7,opt,name=publish,proto3" json:"publish,omitempty"` // relay or engine
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1749,6 +1750,13 @@ func (x *ContainerSpec) GetPrivileged() bool {
 		return x.Privileged
 	}
 	return false
+}
+
+func (x *ContainerSpec) GetPublish() string {
+	if x != nil {
+		return x.Publish
+	}
+	return ""
 }
 
 type PostgresSpec struct {
@@ -12482,7 +12490,7 @@ type MigrationSpec struct {
 	MaxDowntime    *durationpb.Duration   `protobuf:"bytes,5,opt,name=max_downtime,json=maxDowntime,proto3" json:"max_downtime,omitempty"`
 	Bandwidth      int64                  `protobuf:"varint,6,opt,name=bandwidth,proto3" json:"bandwidth,omitempty"`
 	AutoConverge   bool                   `protobuf:"varint,7,opt,name=auto_converge,json=autoConverge,proto3" json:"auto_converge,omitempty"`
-	Tls            bool                   `protobuf:"varint,8,opt,name=tls,proto3" json:"tls,omitempty"`
+	Tls            *bool                  `protobuf:"varint,8,opt,name=tls,proto3,oneof" json:"tls,omitempty"`
 	Unsafe         bool                   `protobuf:"varint,9,opt,name=unsafe,proto3" json:"unsafe,omitempty"`
 	TlsDestination string                 `protobuf:"bytes,10,opt,name=tls_destination,json=tlsDestination,proto3" json:"tls_destination,omitempty"`
 	unknownFields  protoimpl.UnknownFields
@@ -12569,8 +12577,8 @@ func (x *MigrationSpec) GetAutoConverge() bool {
 }
 
 func (x *MigrationSpec) GetTls() bool {
-	if x != nil {
-		return x.Tls
+	if x != nil && x.Tls != nil {
+		return *x.Tls
 	}
 	return false
 }
@@ -13767,7 +13775,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\tcontainer\x18\xdd\x06 \x01(\v2\x1b.forestall.v1.ContainerSpecR\tcontainer\x1a6\n" +
 	"\bEnvEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb4\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xce\x01\n" +
 	"\rContainerSpec\x12\x12\n" +
 	"\x04port\x18\x01 \x01(\x05R\x04port\x12\x1e\n" +
 	"\n" +
@@ -13778,7 +13786,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\fhost_network\x18\x05 \x01(\bR\vhostNetwork\x12\x1e\n" +
 	"\n" +
 	"privileged\x18\x06 \x01(\bR\n" +
-	"privileged\"\xc5\t\n" +
+	"privileged\x12\x18\n" +
+	"\apublish\x18\a \x01(\tR\apublish\"\xc5\t\n" +
 	"\fPostgresSpec\x12\x17\n" +
 	"\abin_dir\x18\x01 \x01(\tR\x06binDir\x12\x17\n" +
 	"\aos_user\x18\x02 \x01(\tR\x06osUser\x12\x12\n" +
@@ -14881,7 +14890,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\aaddress\x18\x03 \x01(\tR\aaddress\"4\n" +
 	"\x06VMSize\x12\x12\n" +
 	"\x04cpus\x18\x01 \x01(\x05R\x04cpus\x12\x16\n" +
-	"\x06memory\x18\x02 \x01(\x03R\x06memory\"\xf0\x02\n" +
+	"\x06memory\x18\x02 \x01(\x03R\x06memory\"\xfd\x02\n" +
 	"\rMigrationSpec\x12\x10\n" +
 	"\x03uri\x18\x01 \x01(\tR\x03uri\x12\"\n" +
 	"\fenvironments\x18\x02 \x03(\tR\fenvironments\x12 \n" +
@@ -14889,11 +14898,12 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\atimeout\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\atimeout\x12<\n" +
 	"\fmax_downtime\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\vmaxDowntime\x12\x1c\n" +
 	"\tbandwidth\x18\x06 \x01(\x03R\tbandwidth\x12#\n" +
-	"\rauto_converge\x18\a \x01(\bR\fautoConverge\x12\x10\n" +
-	"\x03tls\x18\b \x01(\bR\x03tls\x12\x16\n" +
+	"\rauto_converge\x18\a \x01(\bR\fautoConverge\x12\x15\n" +
+	"\x03tls\x18\b \x01(\bH\x00R\x03tls\x88\x01\x01\x12\x16\n" +
 	"\x06unsafe\x18\t \x01(\bR\x06unsafe\x12'\n" +
 	"\x0ftls_destination\x18\n" +
-	" \x01(\tR\x0etlsDestination\"\x8d\x01\n" +
+	" \x01(\tR\x0etlsDestinationB\x06\n" +
+	"\x04_tls\"\x8d\x01\n" +
 	"\x06VMInfo\x12\x16\n" +
 	"\x06domain\x18\x01 \x01(\tR\x06domain\x12\x12\n" +
 	"\x04cpus\x18\x02 \x01(\x05R\x04cpus\x12\x16\n" +
@@ -15452,6 +15462,7 @@ func file_forestall_v1_types_proto_init() {
 	file_forestall_v1_types_proto_msgTypes[14].OneofWrappers = []any{}
 	file_forestall_v1_types_proto_msgTypes[16].OneofWrappers = []any{}
 	file_forestall_v1_types_proto_msgTypes[105].OneofWrappers = []any{}
+	file_forestall_v1_types_proto_msgTypes[120].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -17,9 +17,11 @@ type SecretBackend interface {
 	CreateSecret(ctx context.Context, w Write, group forestall.GroupID, name, value string) (*forestallpb.Secret, error)
 	RevealSecret(ctx context.Context, group forestall.GroupID, name string) (*forestallpb.RevealSecretResponse, error)
 	RotateSecret(ctx context.Context, w Write, group forestall.GroupID, name string) (*forestallpb.Secret, error)
+	// FinishRotation ends the validity of a secret's previous value.
+	FinishRotation(ctx context.Context, w Write, group forestall.GroupID, name string) (*forestallpb.Secret, error)
 	DeleteSecret(ctx context.Context, w Write, group forestall.GroupID, name string) error
 	// SyncSecrets returns those of an agent's secrets that its node may have.
-	SyncSecrets(ctx context.Context, agent Caller, held []*forestallpb.NodeSecret) (*forestallpb.SyncSecretsResponse, error)
+	SyncSecrets(ctx context.Context, agent Caller, r *forestallpb.SyncSecretsRequest) (*forestallpb.SyncSecretsResponse, error)
 }
 
 const maxSecretValue = 512
@@ -73,7 +75,11 @@ func (s secretService) RotateSecret(ctx context.Context, r *forestallpb.RotateSe
 	if err != nil {
 		return nil, err
 	}
-	secret, err := s.backend.RotateSecret(ctx, w, group, r.GetName())
+	change := s.backend.RotateSecret
+	if r.GetFinish() {
+		change = s.backend.FinishRotation
+	}
+	secret, err := change(ctx, w, group, r.GetName())
 	return &forestallpb.RotateSecretResponse{Secret: secret}, err
 }
 
@@ -86,7 +92,7 @@ func (s secretService) DeleteSecret(ctx context.Context, r *forestallpb.DeleteSe
 }
 
 func (s secretService) SyncSecrets(ctx context.Context, r *forestallpb.SyncSecretsRequest) (*forestallpb.SyncSecretsResponse, error) {
-	return s.backend.SyncSecrets(ctx, CallerOf(ctx), r.GetSecrets())
+	return s.backend.SyncSecrets(ctx, CallerOf(ctx), r)
 }
 
 // secrets reports whether the role covers a group's secrets. Those of a group that does not exist

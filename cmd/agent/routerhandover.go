@@ -24,7 +24,7 @@ func routerConfig(cfg agent.Config, log *slog.Logger) proxy.Config {
 	issued := tlsx.WorkloadIn(cfg.DataDir)
 	return proxy.Config{
 		Node: cfg.Node, CertFile: issued.PairFile(), CAFile: issued.CAFile(), Addresses: cfg.Addresses(), PermitFile: cfg.PermitFile,
-		AccessLog: cfg.AccessLog, AddressFile: filepath.Join(cfg.DataDir, "addresses.json"), Log: log,
+		AccessLog: cfg.AccessLog, AddressFile: filepath.Join(cfg.DataDir, "addresses.json"), CurrentPassword: cfg.CurrentPassword, Log: log,
 	}
 }
 

@@ -54,11 +54,11 @@ func users(spec *forestall.RedisSpec, r record) (map[string][]string, error) {
 		all[agentUser] = admin(r.AgentPassword)
 	}
 	for _, u := range declaredUsers(spec) {
-		secret, err := password(u.PasswordFile)
+		passwords, err := passwordRules(u.PasswordFile)
 		if err != nil {
 			return nil, fmt.Errorf("redis user %s: %w", u.Name, err)
 		}
-		rules := append([]string{"on", "#" + hash(secret)}, strings.Fields(u.Rules)...)
+		rules := slices.Concat([]string{"on"}, passwords, strings.Fields(u.Rules))
 		if !slices.Contains(strings.Fields(strings.ToLower(u.Rules)), "+function|load") {
 			rules = append(rules, "-function|load") // it can replace the library that holds the timeline
 		}

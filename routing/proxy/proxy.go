@@ -75,6 +75,8 @@ type Config struct {
 	// set, returns an error for a file that routes must not use. Status reports refusals.
 	Addresses  netallow.Policy
 	PermitFile func(field, path string) error
+	// CurrentPassword, if set, returns the successor of a PostgreSQL password whose rotation is not finished, and otherwise presented.
+	CurrentPassword func(group forestall.GroupID, user, presented string) string
 	// ReadOnly makes PostgreSQL sessions read-only by default, and lets them migrate to standbys.
 	ReadOnly bool
 	// AccessLog is the file that gets a line for each request. Empty disables it.

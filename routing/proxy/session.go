@@ -121,27 +121,19 @@ func (rt *route) servePostgres(ctx context.Context, raw net.Conn) {
 		}
 	}
 	began := time.Now()
-	l, reason := rt.connect(ctx, client)
-	s.opening.quiet = time.Now()
+	opened, reason := s.open(ctx, new([]string))
 	defer s.record(ctx, began, reason)
-	if l == nil && reason == "" {
+	if !opened && reason == "" {
 		client.Close()
 		return
 	}
-	if l == nil {
+	if !opened {
 		rt.p.refused.WithLabelValues(string(rt.group), reason).Inc()
 		code, what := cannotConnectNow, fmt.Sprintf("no server of group %s is accepting connections", rt.group)
 		if reason == "hold_full" {
 			code, what = tooManyConns, "too many clients are waiting for a server of group "+string(rt.group)
 		}
 		s.closeClient(ctx, fatal(code, what))
-		return
-	}
-	s.server = s.attach(l)
-	if _, err := l.Write(h.raw); err != nil || !rt.join(ctx, l) || s.bridgeLogin(ctx, l) != nil {
-		rt.leave(l)
-		l.Close()
-		client.Close()
 		return
 	}
 	rt.enter(s)
@@ -152,6 +144,27 @@ func (rt *route) servePostgres(ctx context.Context, raw net.Conn) {
 	s.server.Close()
 	<-s.server.done
 	s.end(ctx)
+}
+
+// open connects the session to a server, and starts its login. reason is that of route.connect.
+func (s *session) open(ctx context.Context, passwords *[]string) (opened bool, reason string) {
+	l, reason := s.rt.connect(ctx, s.client)
+	if s.opening.quiet = time.Now(); l == nil {
+		return false, reason
+	}
+	s.server = s.attach(l)
+	_, err := l.Write(s.hello.raw)
+	if err == nil && s.rt.join(ctx, l) {
+		if err = s.bridgeLogin(ctx, l, passwords); err == nil {
+			return true, ""
+		}
+	}
+	s.rt.leave(l)
+	l.Close()
+	if errors.Is(err, errTryNextPassword) {
+		return s.open(ctx, passwords)
+	}
+	return false, ""
 }
 
 // warnTLS records that a login failed after the router had declined TLS. It logs

@@ -80,7 +80,9 @@ func readMessage(r io.Reader) ([]byte, error) {
 // Over TLS the server offers channel binding, which fails by design if a proxy terminates TLS.
 // For a client without TLS, it is enough to remove the offer. A client with TLS would then
 // report a downgrade, so the router asks it for the password and logs in itself.
-func (s *session) bridgeLogin(ctx context.Context, l *link) (err error) {
+//
+// passwords holds those that remain to be tried, each on a new link; see errTryNextPassword.
+func (s *session) bridgeLogin(ctx context.Context, l *link, passwords *[]string) (err error) {
 	backend, ok := l.Conn.(*encrypted)
 	if !ok {
 		return nil
@@ -91,7 +93,10 @@ func (s *session) bridgeLogin(ctx context.Context, l *link) (err error) {
 	defer func() { err = errors.Join(err, stopClient(), stopBackend()) }()
 	offer, err := readMessage(backend)
 	if err == nil && offer[0] == 'v' { // NegotiateProtocolVersion
-		if _, err = s.client.Write(offer); err == nil {
+		if len(*passwords) == 0 { // otherwise the client got it in the first attempt
+			_, err = s.client.Write(offer)
+		}
+		if err == nil {
 			offer, err = readMessage(backend)
 		}
 	}
@@ -103,19 +108,43 @@ func (s *session) bridgeLogin(ctx context.Context, l *link) (err error) {
 	if _, secure := s.client.(*tls.Conn); !secure {
 		return nil
 	}
+	if len(*passwords) == 0 {
+		if *passwords, err = s.askPassword(); err != nil {
+			return err
+		}
+	}
+	backend.unread, err = finishLogin(ctx, backend, (*passwords)[0])
+	*passwords = (*passwords)[1:]
+	if len(*passwords) > 0 && err == nil && backend.unread[0] == 'E' && bytes.Contains(backend.unread, text("C"+invalidPassword)) {
+		return errTryNextPassword
+	}
+	return err
+}
+
+const invalidPassword = "28P01" // SQLSTATE
+
+var errTryNextPassword = errors.New("the server has rejected one of a rotation's passwords")
+
+// askPassword gets the client's password, and returns those to try for it, in order.
+func (s *session) askPassword() ([]string, error) {
 	if _, err := s.client.Write(encode('R', authPassword)); err != nil {
-		return err
+		return nil, err
 	}
 	reply, err := readMessage(s.client)
 	if err != nil || reply[0] != 'p' {
 		if s.rt.spec().Listen.TLS == forestall.TLSOffer { // it may know only SCRAM, with which it worked before
 			s.rt.tls.unencrypted.decline(s.client)
 		}
-		return cmp.Or(err, errProtocol)
+		return nil, cmp.Or(err, errProtocol)
 	}
 	password, _, _ := cutText(reply[5:])
-	backend.unread, err = finishLogin(ctx, backend, string(password))
-	return err
+	presented := string(password)
+	if swap := s.rt.p.cfg.CurrentPassword; swap != nil {
+		if current := swap(s.rt.group, s.hello.params["user"], presented); current != presented {
+			return []string{current, presented, current}, nil // the server gets it after the routers, and may do so between two attempts
+		}
+	}
+	return []string{presented}, nil
 }
 
 // finishLogin runs SCRAM on a connection whose startup message was already sent. It

@@ -40,7 +40,7 @@ func secretDatabases() []*secretDatabase {
 		{
 			driver: "postgres", program: filepath.Join(postgresBin, "postgres"), options: ", sync: 1, sync_policy: degrade_after 5s",
 			write: func(ctx context.Context, address, password string) error {
-				c, err := pgx.Connect(ctx, fmt.Sprintf("postgres://app:%s@%s/app?sslmode=disable", password, address))
+				c, err := pgx.Connect(ctx, fmt.Sprintf("postgres://app:%s@%s/app", password, address))
 				if err != nil {
 					return err
 				}
@@ -176,6 +176,7 @@ policy: {autonomy: auto, autonomy_for: {failover: auto}, on_failure: {action: mo
 	cli("secret", "rotate", group)
 	t.Logf("two rotations took %s", time.Since(began).Round(time.Millisecond))
 	second, secondOwn := cli("secret", "show", group), cli("secret", "show", group, "forestall")
+	cli("secret", "rotate", group, "--finish")
 	onlyAccepts("after the rotation", second, first)
 	cli("security", "rotate")
 	eventually(time.Minute, "end of the key rotation", func(ctx context.Context) error {

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/db/overlap"
 	"github.com/forestall/forestall/internal/file/durable"
 	"github.com/forestall/forestall/internal/spec/specref"
 )
@@ -27,9 +28,12 @@ func (i id) valid() bool {
 
 // record is this node's copy of a secret.
 type record struct {
-	Value  string `json:"value"`
-	Sealed []byte `json:"sealed"` // opaque; see forestallpb.NodeSecret
+	Value    string `json:"value"`
+	Previous string `json:"previous,omitempty"`
+	Sealed   []byte `json:"sealed"` // opaque; see forestallpb.NodeSecret
 }
+
+func (r record) passwords() [2]string { return [2]string{r.Value, r.Previous} }
 
 // Dir is the directory of a node's secrets. GROUP/NAME is the password file that drivers and probes
 // read. GROUP/.NAME is the record with a checksum, from which a damaged password file is restored.
@@ -56,9 +60,20 @@ func (d Dir) save(i id, r record) error {
 	return err
 }
 
-// publish writes the password file, unless it is correct.
+// publish writes the password files. The previous password comes first, so that it is always in one of them.
 func (d Dir) publish(i id, r record) error {
-	path, content := d.Path(i.group, i.name), []byte(r.Value+"\n")
+	path := d.Path(i.group, i.name)
+	if err := update(overlap.File(path), []byte(r.Previous)); err != nil {
+		return err
+	}
+	return update(path, []byte(r.Value+"\n"))
+}
+
+// update writes a file unless it is correct, or deletes it if content is empty.
+func update(path string, content []byte) error {
+	if len(content) == 0 {
+		return os.RemoveAll(path)
+	}
 	if old, err := os.ReadFile(path); err == nil && bytes.Equal(old, content) {
 		return nil
 	}
@@ -106,7 +121,7 @@ func (d Dir) read(i id) (r record, _ error) {
 }
 
 func (d Dir) remove(i id) error {
-	err := os.RemoveAll(d.Path(i.group, i.name))
+	err := errors.Join(os.RemoveAll(d.Path(i.group, i.name)), os.RemoveAll(overlap.File(d.Path(i.group, i.name))))
 	if err == nil {
 		err = os.RemoveAll(d.recordPath(i))
 	}

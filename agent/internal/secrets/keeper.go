@@ -65,7 +65,7 @@ type Keeper struct {
 // checked identifies one check of a password.
 type checked struct {
 	id
-	value    string
+	password [2]string // see record.passwords
 	account  forestall.Account
 	resource forestall.ResourceID
 	active   bool // a promoted standby may lack the former primary's last change
@@ -164,15 +164,18 @@ func (k *Keeper) pass(ctx context.Context) (settled bool, err error) {
 		k.use(current.Resources[n].Spec, current.Resources[n].Own)
 	}
 	wanted := k.removeUnused(began)
-	if len(wanted) == 0 {
-		return true, nil
+	if len(wanted) == 0 && len(k.cfg.Dir.routed(current)) == 0 {
+		if current.Message() != nil {
+			err = k.cfg.Dir.saveSwaps(nil, nil)
+		}
+		return true, err
 	}
 	// The leader comes first, because a check of an unresponsive server takes long.
-	if err := k.sync(ctx, wanted); err != nil {
+	if err := k.sync(ctx, current, wanted); err != nil {
 		return false, err
 	}
 	settled = k.check(ctx, current)
-	err = k.sync(ctx, wanted)
+	err = k.sync(ctx, current, wanted)
 	return settled && k.reported != "", err
 }
 
@@ -205,8 +208,8 @@ func (k *Keeper) check(ctx context.Context, current *assignment.Assignment) bool
 		for _, account := range as.Spec.Accounts() {
 			name, generated := forestall.SecretName(account.PasswordFile)
 			i := id{as.Spec.ID, name}
-			c := checked{i, k.held[i].Value, account, as.Resource.ID, as.Resource.IsActive()}
-			if !generated || c.value == "" {
+			c := checked{i, k.held[i].passwords(), account, as.Resource.ID, as.Resource.IsActive()}
+			if !generated || k.held[i].Value == "" {
 				continue
 			}
 			results[c] = ""
@@ -225,12 +228,13 @@ func (k *Keeper) check(ctx context.Context, current *assignment.Assignment) bool
 }
 
 // sync calls the leader if either side has news, and stores the values in its response.
-func (k *Keeper) sync(ctx context.Context, wanted []id) error {
-	request, summary := &forestallpb.SyncSecretsRequest{}, ""
+func (k *Keeper) sync(ctx context.Context, current *assignment.Assignment, wanted []id) error {
+	request := &forestallpb.SyncSecretsRequest{Routed: k.cfg.Dir.routed(current)}
+	summary := fmt.Sprintln(request.GetRouted())
 	for _, i := range wanted {
 		one := &forestallpb.NodeSecret{Group: string(i.group), Name: i.name, Sealed: k.held[i].Sealed, Resources: map[string]string{}}
 		for c, problem := range k.results {
-			if c.id == i && c.value == k.held[i].Value {
+			if c.id == i && c.password == k.held[i].passwords() {
 				one.Resources[string(c.resource)] = max(one.Resources[string(c.resource)], problem) // several accounts can share a secret
 			}
 		}
@@ -245,6 +249,9 @@ func (k *Keeper) sync(ctx context.Context, wanted []id) error {
 	defer cancel()
 	k.reported = ""
 	response, err := k.cfg.Sync(ctx, request)
+	if err == nil {
+		err = k.cfg.Dir.saveSwaps(request.GetRouted(), response.GetSwaps())
+	}
 	if err != nil {
 		return err
 	}
@@ -253,7 +260,7 @@ func (k *Keeper) sync(ctx context.Context, wanted []id) error {
 		missing[i] = true
 	}
 	for _, one := range response.GetSecrets() {
-		i, next := id{forestall.GroupID(one.GetGroup()), one.GetName()}, record{Value: one.GetValue(), Sealed: one.GetSealed()}
+		i, next := id{forestall.GroupID(one.GetGroup()), one.GetName()}, record{Value: one.GetValue(), Previous: one.GetPrevious(), Sealed: one.GetSealed()}
 		if !missing[i] || next.Value == "" {
 			continue
 		}
@@ -276,7 +283,7 @@ func (k *Keeper) store(i id, next record) error {
 	if err := k.cfg.Dir.save(i, next); err != nil {
 		return fmt.Errorf("store secret %s of group %s: %w", i.name, i.group, err)
 	}
-	if k.held[i] = next; next.Value != last.Value {
+	if k.held[i] = next; next.passwords() != last.passwords() {
 		k.cfg.Log.Info("received a secret", "group", i.group, "reason", i.name)
 		k.cfg.Changed(i.group)
 	}

@@ -44,6 +44,10 @@ func (c *clusterCheck) checkGroups(state fsm.State, sees func(forestall.GroupID)
 		c.checkWriterFencing(g, members)
 		c.checkBackups(g, members)
 		c.checkDrills(g, members)
+		for _, name := range c.UnfinishedRotations(g.Spec) {
+			c.adviseGroup("secrets", g, "the previous value of secret "+name+" is still accepted",
+				fmt.Sprintf("update the applications, then run: forestall secret rotate %s %s --finish", g.Spec.ID, name))
+		}
 		switch protected := c.checkProtection(g, survey.Of(g).Protection); {
 		case !protected || !several:
 		case time.Since(began) > environmentBudget:

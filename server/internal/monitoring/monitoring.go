@@ -65,9 +65,11 @@ type Service struct {
 	TLSFiles []expiry.Setting // those of this server's configuration
 	Renewals expiry.Renewals
 
-	Status        *groupstatus.Cache
-	Protection    func() func(forestall.Group) forestall.Protection
-	FileReceivers int // the alert receivers in this server's configuration
+	Status     *groupstatus.Cache
+	Protection func() func(forestall.Group) forestall.Protection
+	// UnfinishedRotations returns the names of a group's secrets whose previous value is still valid.
+	UnfinishedRotations func(forestall.GroupSpec) []string
+	FileReceivers       int // the alert receivers in this server's configuration
 
 	checking singleflight.Group
 	scrapes  atomic.Int32

@@ -25,6 +25,7 @@ import (
 const (
 	eventCreated   = "secret.created"
 	eventRotated   = "secret.rotated"
+	eventFinished  = "secret.rotation_finished"
 	eventRecovered = "secret.recovered"
 	eventDeleted   = "secret.deleted"
 )
@@ -56,8 +57,9 @@ type Service struct {
 	// writing serializes the changes, so that concurrent calls do not conflict.
 	writing sync.Mutex
 
-	mu     sync.Mutex         // guards checks
-	checks map[checkKey]check // of this leadership
+	mu     sync.Mutex                             // guards the fields below
+	checks map[checkKey]check                     // of this leadership
+	routed map[forestall.NodeID]map[string]uint64 // see SyncSecretsRequest.Routed
 }
 
 // id identifies a secret.
@@ -78,18 +80,23 @@ func idOf(r fsm.SecurityRecord) id {
 type secret struct {
 	Value   string `json:"value"`
 	Version uint64 `json:"version"` // 0 if there is no such secret
-	// Changed increases with every version. After a restore, two values can have the same Version,
+	// Previous is the value before the last rotation, until that rotation is finished.
+	Previous string `json:"previous,omitempty"`
+	// Changed increases with every change. After a restore, two values can have the same Version,
 	// and log indexes repeat too, so this orders them.
 	Changed time.Time `json:"changed"`
 }
 
 // next returns the version after s, with a generated value.
 func (s secret) next() secret {
-	changed := time.Now().UTC()
-	if !changed.After(s.Changed) {
-		changed = s.Changed.Add(time.Millisecond)
+	return secret{Value: generate(), Version: s.Version + 1, Changed: s.nextChange()}
+}
+
+func (s secret) nextChange() time.Time {
+	if now := time.Now().UTC(); now.After(s.Changed) {
+		return now
 	}
-	return secret{Value: generate(), Version: s.Version + 1, Changed: changed}
+	return s.Changed.Add(time.Millisecond)
 }
 
 // generate returns a password with 130 random bits. It needs no quoting in a URL or a shell, and
@@ -264,6 +271,9 @@ func (s *Service) RotateSecret(ctx context.Context, w rpc.Write, group forestall
 		return nil, fmt.Errorf("rotate %s: %w: the group has no primary that could change the password; see forestall group describe %s", i, forestall.ErrRefused, group)
 	}
 	next := stored.next()
+	if overlapOf(state, i) != "" {
+		next.Previous = stored.Value
+	}
 	if err := s.put(ctx, w, i, next, eventRotated, fmt.Sprintf("rotated to version %d", next.Version)); err != nil {
 		return nil, err
 	}

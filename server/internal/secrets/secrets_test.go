@@ -83,9 +83,9 @@ func newCluster(t *testing.T) *cluster {
 // sync requests both secrets for a node, which presents the copies that it has.
 func (c *cluster) sync(node string, has map[string]*forestallpb.NodeSecret) map[string]*forestallpb.NodeSecret {
 	c.Helper()
-	r, err := c.SyncSecrets(c.Context(), rpc.Caller{Name: node}, []*forestallpb.NodeSecret{
+	r, err := c.SyncSecrets(c.Context(), rpc.Caller{Name: node}, &forestallpb.SyncSecretsRequest{Secrets: []*forestallpb.NodeSecret{
 		{Group: "db", Name: "own", Sealed: has["own"].GetSealed()}, {Group: "db", Name: "app", Sealed: has["app"].GetSealed(), Resources: has["app"].GetResources()},
-	})
+	}})
 	c.check(r, err)
 	got := map[string]*forestallpb.NodeSecret{}
 	for _, s := range r.GetSecrets() {

@@ -62,6 +62,8 @@ func (s *Service) ListSecrets(ctx context.Context, group forestall.GroupID) (all
 func (s *Service) describe(state fsm.State, i id, stored secret) *forestallpb.Secret {
 	out := &forestallpb.Secret{Group: string(i.group), Name: i.name, Version: stored.Version, ChangedAt: convert.Time(stored.Changed)}
 	g, _ := state.Group(i.group)
+	out.Overlap = overlapOf(state, i)
+	out.PreviousValid = stored.Previous != "" && out.Overlap != ""
 	for _, a := range g.Spec.Accounts() {
 		if a.PasswordFile == forestall.SecretRef(i.name) {
 			out.Users, out.Client = append(out.Users, a.User), out.Client || a.Client
@@ -82,6 +84,9 @@ func (s *Service) describe(state fsm.State, i id, stored secret) *forestallpb.Se
 func (s *Service) waitingFor(resources []forestall.Resource, i id, stored secret) (reasons []string) {
 	if !slices.ContainsFunc(resources, forestall.Resource.IsActive) {
 		reasons = append(reasons, "the group has no primary")
+	}
+	for _, node := range s.routersBehind(i, stored) {
+		reasons = append(reasons, fmt.Sprintf("the router of %s has not confirmed this version", node))
 	}
 	for _, r := range resources {
 		if !r.ShouldRun() && !r.IsActive() {

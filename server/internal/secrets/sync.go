@@ -1,6 +1,7 @@
 package secrets
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -23,13 +24,14 @@ import (
 func (s *Service) Version() uint64 { return s.version.Load() }
 
 // SyncSecrets implements rpc.SecretBackend.
-func (s *Service) SyncSecrets(ctx context.Context, c rpc.Caller, held []*forestallpb.NodeSecret) (*forestallpb.SyncSecretsResponse, error) {
+func (s *Service) SyncSecrets(ctx context.Context, c rpc.Caller, r *forestallpb.SyncSecretsRequest) (*forestallpb.SyncSecretsResponse, error) {
 	node := forestall.NodeID(c.Name)
-	if _, err := agentlink.RegisteredNode(s.Raft.State(), node, c.Key); err != nil {
+	registered, err := agentlink.RegisteredNode(s.Raft.State(), node, c.Key)
+	if err != nil {
 		return nil, err
 	}
-	out, byGroup := &forestallpb.SyncSecretsResponse{}, map[forestall.GroupID][]*forestallpb.NodeSecret{}
-	for _, h := range held {
+	out, byGroup := &forestallpb.SyncSecretsResponse{Swaps: s.swapsFor(registered, r.GetRouted())}, map[forestall.GroupID][]*forestallpb.NodeSecret{}
+	for _, h := range r.GetSecrets() {
 		byGroup[forestall.GroupID(h.GetGroup())] = append(byGroup[forestall.GroupID(h.GetGroup())], h)
 	}
 	for group, held := range byGroup {
@@ -46,8 +48,11 @@ func (s *Service) SyncSecrets(ctx context.Context, c rpc.Caller, held []*foresta
 		}
 		for _, h := range held {
 			var stored secret
-			if record := s.Raft.State().SecurityRecord(id{group, h.GetName()}.key()); s.Sealed.Open(record, &stored) == nil {
-				out.Secrets = append(out.Secrets, &forestallpb.NodeSecret{Group: h.GetGroup(), Name: h.GetName(), Sealed: record.Value, Value: stored.Value})
+			i := id{group, h.GetName()}
+			if record := s.Raft.State().SecurityRecord(i.key()); s.Sealed.Open(record, &stored) == nil && !s.awaitsRouters(i, stored) {
+				out.Secrets = append(out.Secrets, &forestallpb.NodeSecret{
+					Group: h.GetGroup(), Name: h.GetName(), Sealed: record.Value, Value: stored.Value, Previous: stored.Previous,
+				})
 			}
 		}
 	}
@@ -96,7 +101,8 @@ func (s *Service) noteChecks(node forestall.NodeID, i id, version secret, proble
 	}
 	for _, r := range s.Raft.State().ResourcesOf(i.group) {
 		if problem, checked := problems[string(r.ID)]; checked && r.Node == node {
-			problem = strings.Join(strings.Fields(strings.ReplaceAll(problem, version.Value, specref.Redacted)), " ")
+			hide := strings.NewReplacer(version.Value, specref.Redacted, cmp.Or(version.Previous, version.Value), specref.Redacted)
+			problem = strings.Join(strings.Fields(hide.Replace(problem)), " ")
 			s.checks[checkKey{i, r.ID}] = check{version.Changed, fmt.Sprintf("%.300s", problem)}
 		}
 	}
@@ -127,6 +133,7 @@ func (s *Service) tidy(ctx context.Context) error {
 	state := s.Raft.State()
 	s.mu.Lock()
 	maps.DeleteFunc(s.checks, func(k checkKey, _ check) bool { _, exists := state.Resource(k.resource); return !exists })
+	maps.DeleteFunc(s.routed, func(n forestall.NodeID, _ map[string]uint64) bool { _, exists := state.Node(n); return !exists })
 	s.mu.Unlock()
 	s.writing.Lock()
 	defer s.writing.Unlock()

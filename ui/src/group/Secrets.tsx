@@ -27,31 +27,48 @@ export function Secrets({ group: { spec } }: { group: Message<"Group"> }) {
           Account: (s) => s.users?.join(", "),
           Changed: (s) => <Time at={s.changed_at} />,
           Status: statusOf,
-          Action: (s) => <SecretActions group={group} name={s.name ?? ""} used={!!s.users?.length} />,
+          Action: (s) => <SecretActions group={group} secret={s} />,
         }}
       />
     </Panel>
   );
 }
 
-function statusOf({ users, waiting_for }: Message<"Secret">): string {
+function statusOf({ users, waiting_for, previous_valid }: Message<"Secret">): string {
   if (!users?.length) return "Unused";
-  return waiting_for?.length ? `Pending: ${waiting_for.join("; ")}` : "In effect";
+  if (waiting_for?.length) return `Pending: ${waiting_for.join("; ")}`;
+  return previous_valid ? "In effect; the previous password is accepted too" : "In effect";
 }
 
-function SecretActions({ group, name, used }: { group: string; name: string; used: boolean }) {
+const afterRotation: Partial<Record<string, string>> = {
+  servers: "The current password stays valid until you finish the rotation.",
+  routers: "Until you finish the rotation, the current password stays valid for clients that use TLS to a router.",
+};
+
+function SecretActions({ group, secret }: { group: string; secret: Message<"Secret"> }) {
+  const name = secret.name ?? "";
   const params = { path: { group, name } };
+  const rotate = "/v1/groups/{group}/secrets/{name}:rotate";
   return (
     <Group gap="xs">
       <Action name="Show" subject={name}>
         <Value group={group} name={name} />
       </Action>
-      {used && (
+      {!!secret.users?.length && (
         <Action name="Rotate" subject={name}>
-          <Confirm run={(body) => call(api.POST("/v1/groups/{group}/secrets/{name}:rotate", { params, body }))}>
+          <Confirm run={(body) => call(api.POST(rotate, { params, body }))}>
             <Text>
-              Changes the password in the database. Open connections stay open; new ones need the new password.
+              Changes the password in the database. Open connections stay open.{" "}
+              {afterRotation[secret.overlap ?? ""] ?? "New ones need the new password."}
+              {secret.previous_valid && " The password before the last rotation stops working."}
             </Text>
+          </Confirm>
+        </Action>
+      )}
+      {secret.previous_valid && (
+        <Action name="Finish rotation" subject={name}>
+          <Confirm run={(body) => call(api.POST(rotate, { params, body: { ...body, finish: true } }))}>
+            <Text>Stops accepting the previous password. Update your applications first.</Text>
           </Confirm>
         </Action>
       )}

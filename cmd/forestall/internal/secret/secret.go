@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -48,6 +47,8 @@ func listCommand(env *cli.Env) *cobra.Command {
 					status = "no spec refers to it"
 				} else if len(s.GetWaitingFor()) > 0 {
 					status = "pending: " + strings.Join(s.GetWaitingFor(), "; ")
+				} else if s.GetPreviousValid() {
+					status += "; the previous password is accepted too"
 				}
 				rows = append(rows, []string{s.GetGroup(), s.GetName(), cmp.Or(strings.Join(s.GetUsers(), ","), "-"), format.Number(s.GetVersion()), format.Age(s.GetChangedAt()), status})
 			}
@@ -104,60 +105,6 @@ func showCommand(env *cli.Env) *cobra.Command {
 		})
 	}
 	return cmd
-}
-
-func rotateCommand(env *cli.Env) *cobra.Command {
-	cmd := &cobra.Command{
-		Use: "rotate GROUP [NAME]", Short: "Generate a new password, and wait until the database uses it", Args: cobra.RangeArgs(1, 2),
-		Long: `Changes the password on every server of the group, by default that of the account for applications.
-Open connections stay open. New ones need the new password, which forestall secret show prints.`,
-		Example: "  forestall secret rotate orders\n  forestall secret rotate orders forestall",
-	}
-	reason := cmd.Flags().String("reason", "", "reason, for the audit log")
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		ctx, group := cmd.Context(), args[0]
-		name, err := nameIn(ctx, env, args)
-		if err == nil {
-			err = env.Confirm(fmt.Sprintf("rotate secret %s of group %s, so that the current password stops working", name, group))
-		}
-		if err != nil {
-			return err
-		}
-		var r *forestallpb.RotateSecretResponse
-		err = env.Call(ctx, func(ctx context.Context, c *client.Client) (err error) {
-			r, err = c.Secrets.RotateSecret(ctx, &forestallpb.RotateSecretRequest{Group: group, Name: name, Reason: *reason, RequestId: rand.Text()})
-			return err
-		})
-		if err != nil {
-			return err
-		}
-		limit := time.Minute
-		if cmd.Flags().Changed("timeout") {
-			limit = env.Timeout
-		}
-		if err := await(ctx, env, limit, group, name); err != nil {
-			return cli.WithHint(err, "forestall secret list "+group)
-		}
-		r.Secret.WaitingFor = nil
-		return env.Show(r, func(w io.Writer) {
-			fmt.Fprintf(w, "secret %s of group %s: version %d is in effect; to print it: forestall secret show %[2]s %[1]s\n", name, group, r.GetSecret().GetVersion())
-		})
-	}
-	return cmd
-}
-
-// await waits until every server of a group accepts one of its generated passwords, or all if name is empty.
-// limit is as for cli.Env.Poll.
-func await(ctx context.Context, env *cli.Env, limit time.Duration, group, name string) error {
-	return env.Poll(ctx, limit, 3*time.Second, "the password is not in effect on every server", func(ctx context.Context) (cli.Progress, error) {
-		r, err := list(ctx, env, group)
-		for _, s := range r.GetSecrets() {
-			if waiting := s.GetWaitingFor(); len(waiting) > 0 && cmp.Or(name, s.GetName()) == s.GetName() {
-				return cli.Progress{Waiting: fmt.Sprintf("waiting for secret %s: %s", s.GetName(), strings.Join(waiting, "; "))}, nil
-			}
-		}
-		return cli.Progress{}, err
-	})
 }
 
 func createCommand(env *cli.Env) *cobra.Command {

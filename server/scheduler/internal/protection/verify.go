@@ -8,8 +8,6 @@ import (
 	"strings"
 
 	"github.com/forestall/forestall/api/forestall"
-	"github.com/forestall/forestall/internal/spec/discovered"
-	"github.com/forestall/forestall/internal/spec/specref"
 	"github.com/forestall/forestall/server/internal/facts"
 	"github.com/forestall/forestall/server/scheduler/internal/fleet"
 	"github.com/forestall/forestall/server/scheduler/internal/placement"
@@ -111,7 +109,7 @@ func unfitStandby(k *situation.Group, id forestall.ResourceID) (forestall.Protec
 
 func blockedPort(k *situation.Group, m *situation.Member) string {
 	address := m.Address
-	if discovered.HasSecondPort(k.In.Spec) && specref.ReplicatesWithIssuedTLS(k.In.Spec) {
+	if k.In.Spec.HasSecondTLSPort() {
 		address += " or " + forestall.RedisTLSAddress(address)
 	}
 	return fmt.Sprintf("%s cannot connect to the standby %s at %s", facts.Names(m.Seen.BlockedFrom), m.ID, address)
