@@ -255,7 +255,7 @@ func (a *Agent) run(ctx context.Context) error {
 	defer peerClient.Close()
 	a.leases = lease.New(guard, leaseClient.Renew, peerClient, a.log, a.parts.Metrics)
 	a.secrets = a.newSecrets(servers)
-	if a.runner, err = a.newRunner(a.leases); err != nil {
+	if a.runner, err = a.newRunner(a.leases, servers); err != nil {
 		return err
 	}
 	a.takeovers = a.newTakeoverChecker()

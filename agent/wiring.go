@@ -132,11 +132,11 @@ func (a *Agent) newSampler(unusual *evidence.Unusual, sys string) *sampler.Sampl
 	})
 }
 
-func (a *Agent) newRunner(leases *lease.Keeper) (*act.Runner, error) {
+func (a *Agent) newRunner(leases *lease.Keeper, servers *uplink.Servers) (*act.Runner, error) {
 	return act.New(act.Config{
 		Node: a.cfg.Node, Host: a.cfg.Address, Drivers: a.parts.Drivers, Guardian: a.epochs, Leases: leases, Dir: a.dir.Root(),
 		Dirs: a.dir.Resource, Progress: a.onTaskUpdate, Ask: a.parts.Ask, Restrict: a.cfg.restrict, Log: a.log, Metrics: a.parts.Metrics,
-		Remedy: a.runRemedy, AwaitSecrets: a.secrets.Await,
+		Remedy: a.runRemedy, AwaitSecrets: a.secrets.Await, Certify: servers.CertifyMigration,
 		// a.watchers is not set yet, because the watchers need the runner.
 		DataDir: func(id forestall.ResourceID) string { return a.watchers.DataDir(id) },
 		AddressOf: func(ctx context.Context, id forestall.ResourceID, reported string) string {

@@ -51,6 +51,8 @@ type Ref struct {
 	Restarting bool
 	// VM holds the parameters of a task for a virtual machine.
 	VM forestall.VMTask
+	// Certify is set in the agent's tasks.
+	Certify Certifier
 	// DiscardData permits Deprovision to delete the data: the leader has verified that another copy
 	// contains it, or has consent. Otherwise Deprovision must keep any files that clients wrote.
 	DiscardData bool

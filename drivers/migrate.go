@@ -1,6 +1,14 @@
 package drivers
 
-import "context"
+import (
+	"context"
+
+	"github.com/forestall/forestall/api/forestall"
+)
+
+// Certifier signs a request for the certificate with which this node sends or receives a resource of the group. All
+// values are in PEM format. It needs the leader.
+type Certifier func(ctx context.Context, group forestall.GroupID, request []byte) (certificate, cas []byte, err error)
 
 // Migrator is a Driver whose resources move between nodes and keep their identity.
 // ref.VM holds the parameters. The protocol is in docs/adr/0305-vm-migration.md.

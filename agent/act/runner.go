@@ -69,6 +69,8 @@ type Config struct {
 	AddressOf func(ctx context.Context, id forestall.ResourceID, reported string) string
 	// AwaitSecrets, if set, waits briefly until the node has the generated secrets of a spec.
 	AwaitSecrets func(context.Context, forestall.GroupSpec) error
+	// Certify is passed to the drivers. It may be nil.
+	Certify drivers.Certifier
 	// Restrict, if set, adapts a spec to the node. With an error, the node forbids the
 	// spec, and the result is safe only for monitoring and stopping.
 	Restrict func(forestall.GroupSpec) (forestall.GroupSpec, error)
@@ -335,7 +337,7 @@ func (r *Runner) do(ctx context.Context, t forestall.Task) forestall.TaskResult 
 	ref := drivers.Ref{
 		Task: t.ID, Node: r.cfg.Node, Group: t.Group, Resource: t.Resource, Epoch: t.Epoch, Spec: spec.WithDefaults(),
 		Dir: r.cfg.Dirs(t.Resource), Host: r.cfg.Host, Role: t.Role, Tier: t.Tier, Source: t.Source, From: t.From, How: t.How, MinPosition: t.MinPosition, Sync: t.Sync, VM: t.VM,
-		UnseenRestarts: t.UnseenRestarts, Lossless: t.Lossless, DiscardData: t.DiscardData, Progress: r.progress(t.ID),
+		UnseenRestarts: t.UnseenRestarts, Lossless: t.Lossless, DiscardData: t.DiscardData, Progress: r.progress(t.ID), Certify: r.cfg.Certify,
 	}
 	verb, err := r.verbOf(d, t)
 	if err == nil && t.Verb == forestall.VerbProvision && r.cfg.AwaitSecrets != nil { // only a new resource precedes its assignment

@@ -30,7 +30,16 @@ type ContainerSpec struct {
 	// Privileged gives the container root's rights on the node. The agent must set allow.privileged.
 	// Default: false.
 	Privileged bool `json:"privileged,omitempty"`
+	// Publish is how the ports reach the container: relay, through a process on the node, or engine, with
+	// the engine's forwarding rules, which bypass the node's firewall. Default: relay.
+	Publish string `json:"publish,omitempty"`
 }
+
+// Values of ContainerSpec.Publish. The leader sets it in the spec of a new group, and older groups use the engine.
+const (
+	PublishRelay  = "relay"
+	PublishEngine = "engine"
+)
 
 // Image is the parsed name of a container image.
 type Image struct {
@@ -147,7 +156,7 @@ var variableName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustComp
 func (p ProcessSpec) validateContainer(f *fieldChecker) {
 	c := p.Container
 	if p.Image == "" {
-		if len(c.Args)+len(c.Volumes)+len(c.Entrypoint)+c.Port != 0 || c.HostNetwork || c.Privileged {
+		if len(c.Args)+len(c.Volumes)+len(c.Entrypoint)+len(c.Publish)+c.Port != 0 || c.HostNetwork || c.Privileged {
 			f.missing("process.image", "name the image, or remove process.container")
 		}
 		return
@@ -159,6 +168,9 @@ func (p ProcessSpec) validateContainer(f *fieldChecker) {
 	}
 	if len(p.Command) > 0 {
 		f.add("process.command", p.Command[0], "with process.image, use process.container.args and process.container.entrypoint instead")
+	}
+	if c.Publish != "" && (c.HostNetwork || c.Publish != PublishRelay && c.Publish != PublishEngine) {
+		f.add("process.container.publish", c.Publish, "use relay or engine, or remove it on the host's network")
 	}
 	if f.inRange("process.container.port", c.Port, 0, 65535); c.HostNetwork && c.Port != 0 {
 		f.add("process.container.port", c.Port, "on the host's network, use process.port instead")

@@ -132,8 +132,9 @@ type MigrationSpec struct {
 	Bandwidth Bytes `json:"bandwidth,omitempty"`
 	// AutoConverge slows a guest that changes its memory faster than it can be copied.
 	AutoConverge bool `json:"auto_converge,omitempty"`
-	// TLS encrypts the memory and disk streams with the certificates in qemu.conf.
-	TLS bool `json:"tls,omitempty"`
+	// TLS encrypts the memory and disk streams, with certificates that the cluster issues unless
+	// QEMU has its own. Default: true.
+	TLS *bool `json:"tls,omitempty"`
 	// Unsafe skips libvirt's check that the disks are shared and cache-coherent. If they
 	// are not, a migration loses data.
 	Unsafe bool `json:"unsafe,omitempty"`
@@ -151,6 +152,9 @@ const (
 	DesiredRunning = "running"
 	DesiredStopped = "stopped"
 )
+
+// Encrypts reports whether migrations use TLS. The leader sets TLS in the spec of a new group.
+func (m MigrationSpec) Encrypts() bool { return m.TLS != nil && *m.TLS }
 
 // Resolved returns m with its defaults.
 func (m MigrationSpec) Resolved() MigrationSpec {
@@ -329,7 +333,7 @@ func (m MigrationSpec) validate(f *fieldChecker) {
 	case m.TLSDestination == "":
 	case err != nil || slices.ContainsFunc(strings.Split(strings.ToLower(name), "."), func(label string) bool { return CheckName("label", label) != nil }):
 		f.add("libvirt.migration.tls_destination", m.TLSDestination, "use a host name, which may contain ${host} or ${node}, such as ${node}.example.com")
-	case !m.TLS:
+	case !m.Encrypts():
 		f.add("libvirt.migration.tls_destination", m.TLSDestination, "set libvirt.migration.tls: true, or remove this field")
 	}
 	f.inRange("libvirt.migration.concurrency", m.Concurrency, 1, 64)

@@ -32,7 +32,7 @@ func TestLibvirtValidationNamesField(t *testing.T) {
 		"standbys":                 func(s *GroupSpec) { s.WriterPolicy = Single },
 		"standbys[0].size":         func(s *GroupSpec) { s.Standbys[0].Size = "tiny" },
 
-		"libvirt.migration.tls_destination": func(s *GroupSpec) { s.Libvirt.Migration = MigrationSpec{TLS: true, TLSDestination: "${ip}"} },
+		"libvirt.migration.tls_destination": func(s *GroupSpec) { s.Libvirt.Migration = MigrationSpec{TLS: new(true), TLSDestination: "${ip}"} },
 	} {
 		s := vmSpec()
 		edit(&s)

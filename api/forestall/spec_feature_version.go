@@ -19,6 +19,7 @@ type feature struct {
 var specFeatures = []feature{
 	{field: "listen.backend_tls", onHosts: true, used: GroupSpec.RoutesToRedisTLS},
 	{field: "listen.tls", used: func(s GroupSpec) bool { return s.Listen != nil && s.Listen.TLS == TLSOffer }},
+	{field: "process.container.publish", onHosts: true, used: func(s GroupSpec) bool { return s.Process != nil && s.Process.Container.Publish != "" }},
 	{field: "metrics.tls", used: func(s GroupSpec) bool { return s.Metrics.TLS != "" }},
 	{field: "probes.options.allow_plaintext", used: func(s GroupSpec) bool {
 		return slices.ContainsFunc(s.Probes, func(p ProbeSpec) bool { return p.Options["allow_plaintext"] != "" })

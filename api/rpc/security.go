@@ -28,6 +28,7 @@ type SecurityBackend interface {
 	CAFingerprints() []string
 	ServerKeys() *forestallpb.GetServerKeysResponse
 	SyncKeys(c Caller, workloadRequest []byte) (*forestallpb.SyncKeysResponse, error)
+	IssueMigrationCertificate(c Caller, group forestall.GroupID, request []byte) (*forestallpb.IssueMigrationCertificateResponse, error)
 
 	ApprovalRequired() bool
 	SetApprovalPolicy(ctx context.Context, w Write, required bool) error
@@ -82,6 +83,12 @@ func (s security) RotateKeys(ctx context.Context, r *forestallpb.RotateKeysReque
 
 func (s security) SyncKeys(ctx context.Context, r *forestallpb.SyncKeysRequest) (*forestallpb.SyncKeysResponse, error) {
 	return s.backend.SyncKeys(CallerOf(ctx), r.GetWorkloadCsr())
+}
+
+func (s security) IssueMigrationCertificate(
+	ctx context.Context, r *forestallpb.IssueMigrationCertificateRequest,
+) (*forestallpb.IssueMigrationCertificateResponse, error) {
+	return s.backend.IssueMigrationCertificate(CallerOf(ctx), forestall.GroupID(r.GetGroup()), r.GetCsr())
 }
 
 func (s security) GetServerKeys(context.Context, *forestallpb.GetServerKeysRequest) (*forestallpb.GetServerKeysResponse, error) {

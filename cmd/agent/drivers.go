@@ -71,6 +71,7 @@ var driverTable = []driverEntry{
 		new: func(cfg agent.Config, log *slog.Logger) drivers.Driver {
 			return process.New(process.Config{
 				Helper: []string{"/proc/self/exe", "exec-with-limits"}, // the running binary, even after an upgrade
+				Relay:  []string{"/proc/self/exe", "container-relay"},
 				Cgroup: cfg.Cgroup, Check: checkOwnInstance, Probes: allProbes(), Log: log,
 				CheckGuardian: func() error { return checkGuardian(cfg.Cgroup) },
 				Engine:        cfg.ContainerEngine, DataDir: cfg.DataDir,

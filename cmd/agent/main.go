@@ -73,6 +73,7 @@ var subcommands = map[string]func(ctx context.Context, args []string) error{
 	"lease-holder":     runLeaseHolder,
 	"router-stand-in":  runStandIn,
 	"guardian-mate":    runBackupGuardian,
+	"container-relay":  process.Relay,
 	"exec-with-limits": func(_ context.Context, args []string) error { return process.ExecWithLimits(args) },
 	"break-glass": func(ctx context.Context, args []string) error {
 		return breakGlass(ctx, args, os.Stdin, os.Stdout, os.Stderr)

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -48,6 +47,9 @@ func (d *Driver) Migrate(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 			return "", err
 		}
 		m, err := v.planMigration()
+		if err == nil {
+			err = v.renewCertificates(ctx)
+		}
 		if err != nil {
 			return "", err
 		}
@@ -118,7 +120,7 @@ func (v *vm) planMigration() (*migration, error) {
 	spec := v.spec.Migration
 	copying := v.spec.Storage == forestall.StorageLocal && len(disks) > 0
 	m := &migration{vm: v, live: live, flags: lv.MigrateLive | lv.MigratePersistDest | lv.MigrateUndefineSource | lv.MigrateAbortOnError}
-	for flag, on := range map[lv.DomainMigrateFlags]bool{lv.MigrateNonSharedDisk: copying, lv.MigrateUnsafe: spec.Unsafe, lv.MigrateAutoConverge: spec.AutoConverge, lv.MigrateTLS: spec.TLS} {
+	for flag, on := range map[lv.DomainMigrateFlags]bool{lv.MigrateNonSharedDisk: copying, lv.MigrateUnsafe: spec.Unsafe, lv.MigrateAutoConverge: spec.AutoConverge, lv.MigrateTLS: spec.Encrypts()} {
 		if on {
 			m.flags |= flag
 		}
@@ -140,7 +142,7 @@ func (v *vm) planMigration() (*migration, error) {
 		m.params = append(m.params, lv.TypedParam{Field: "bandwidth", Value: *lv.NewTypedParamValueUllong(uint64(spec.Bandwidth >> 20))})
 	}
 	m.set("migrate_uri", "tcp://"+uriHost(v.ref.VM.Host))
-	if spec.TLS && spec.TLSDestination != "" {
+	if spec.TLSDestination != "" {
 		name, err := forestall.Variables{"host": v.ref.VM.Host, "node": string(v.ref.VM.Node)}.Expand(spec.TLSDestination)
 		if err != nil {
 			return nil, fmt.Errorf("libvirt.migration.tls_destination: %w", err)
@@ -199,7 +201,7 @@ func (m *migration) run(ctx context.Context, abort context.CancelCauseFunc) erro
 	m.set("destination_xml", xml)
 	cookie, stream, err := m.peer.DomainMigratePrepare3Params(m.params, cookie, destination)
 	if err != nil {
-		return confirm(nil, fmt.Errorf("the destination rejected the VM: %w", err))
+		return confirm(nil, fmt.Errorf("the destination rejected the VM: %w", m.explainTLS(err)))
 	}
 	if len(stream) > 0 { // the returned URI includes the port
 		m.params = slices.DeleteFunc(m.params, func(p lv.TypedParam) bool { return p.Field == "migrate_uri" })
@@ -214,11 +216,8 @@ func (m *migration) run(ctx context.Context, abort context.CancelCauseFunc) erro
 	if errors.Is(err, lv.ErrInterrupted) {
 		return errors.New("the connection to the source's libvirtd was lost")
 	}
-	if err != nil && strings.Contains(err.Error(), "does not match the hostname") {
-		return fmt.Errorf("%w; set libvirt.migration.tls_destination to the name in the destination's certificate", err)
-	}
 	if err != nil {
-		return err // libvirt has resumed the source; the destination discards its copy when we disconnect
+		return m.explainTLS(err) // libvirt has resumed the source; the destination discards its copy when we disconnect
 	}
 	if ctx.Err() != nil {
 		return confirm(nil, ctx.Err())

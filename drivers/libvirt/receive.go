@@ -37,6 +37,11 @@ func (d *Driver) Receive(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 			_, err = next.currentDefinition(ctx, def.XML, false)
 			err = cmp.Or(err, next.checkVerifiable(dom))
 		}
+		if err == nil {
+			if uncertified := v.renewCertificates(ctx); ref.VM.Guest != "" { // a VM whose host is lost needs none
+				err = uncertified
+			}
+		}
 		if err != nil {
 			return "", err
 		}

@@ -48,7 +48,15 @@ func (d *Driver) launchContainer(ctx context.Context, ref drivers.Ref, r record)
 	if err := d.prepareData(ctx, ref, image); err != nil {
 		return err
 	}
-	env, args, err := containerOptions(ctx, ref, image.ID, r.Port, c.Port)
+	ports, err := publishedPorts(ctx, ref, r.Port, c.Port)
+	if err != nil {
+		return err
+	}
+	var relayed []publishedPort
+	if ref.Spec.Process.Container.Publish == forestall.PublishRelay {
+		ports, relayed = nil, ports
+	}
+	env, args, err := containerOptions(ref, image.ID, r.Port, c.Port, ports)
 	if err != nil {
 		return err
 	}
@@ -71,8 +79,10 @@ func (d *Driver) launchContainer(ctx context.Context, ref drivers.Ref, r record)
 	if ref.Spec.ScratchData || ref.DiscardData {
 		args = append([]string{engine.ScratchOption}, args...)
 	}
-	var first procset.Proc
-	c.ID, first, err = d.engine.Start(ctx, engine.Launch{Dir: ref.Dir, Name: c.Name, Token: r.Launch, Env: append(env, p.Marker()), Args: append([]string{"--pull=never"}, args...)})
+	started, first, err := d.engine.Start(ctx, engine.Launch{
+		Dir: ref.Dir, Name: c.Name, Token: r.Launch, Env: append(env, p.Marker()), Args: append([]string{"--pull=never"}, args...),
+	})
+	c.ID = started.ID
 	if err != nil && ref.Spec.Process.Limits.Memory > 0 && !hasMemoryController() {
 		return fmt.Errorf("%w; without a memory controller, process.limits.memory also limits the runtime, so try a higher one", err)
 	} else if err != nil {
@@ -83,6 +93,9 @@ func (d *Driver) launchContainer(ctx context.Context, ref drivers.Ref, r record)
 	if d.watchContainer(ref, r); first.PID == 0 {
 		d.engine.Await(ctx, c.ID)
 		return fmt.Errorf("the container exited during startup%s; %s", d.exitSuffix(ref.Resource), lastOutput(ref, r))
+	}
+	if err := d.startRelay(first, started.IP(), relayed); err != nil {
+		return fmt.Errorf("publish the container's port: %w", err)
 	}
 	_, err = change(ctx, ref, func(r *record) error {
 		if r.Launch != token {
@@ -120,8 +133,8 @@ func (d *Driver) removeContainers(ctx context.Context, ref drivers.Ref) {
 	}
 }
 
-// checkListening returns an error unless a container with a published port listens on it. Docker's proxy
-// accepts connections before that.
+// checkListening returns an error unless a container with a published port listens on it. The relay and
+// Docker's proxy accept connections before that.
 func (r record) checkListening() error {
 	port := r.Container.Port
 	if port == 0 {

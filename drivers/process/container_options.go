@@ -35,9 +35,35 @@ func innerPort(spec forestall.GroupSpec, image engine.Image, port int) (int, err
 	return 0, errors.New("process.container.port: the image exposes no port; set the one on which it listens")
 }
 
+// publishedPort is an address of the node, and the container's port that serves it.
+type publishedPort struct {
+	address string
+	inner   int
+}
+
+// publishedPorts returns the instance's port and that of its metrics, unless the container is on the host's network.
+func publishedPorts(ctx context.Context, ref drivers.Ref, port, inner int) (all []publishedPort, _ error) {
+	published := map[int]int{port: inner, ref.Spec.Metrics.Port: ref.Spec.Metrics.Port}
+	if ref.Spec.Process.NamesMetricsPort() {
+		published[port+1] = port + 1
+	}
+	if delete(published, 0); len(published) == 0 || ref.Spec.Process.Container.HostNetwork {
+		return nil, nil
+	}
+	ips, err := net.DefaultResolver.LookupNetIP(ctx, "ip", ref.Host)
+	if err != nil {
+		return nil, fmt.Errorf("publish the container's port: %w", err)
+	}
+	ip := ips[max(0, slices.IndexFunc(ips, func(ip netip.Addr) bool { return ip.Unmap().Is4() }))].Unmap()
+	for _, outer := range slices.Sorted(maps.Keys(published)) {
+		all = append(all, publishedPort{owned.Address(ip.String(), outer), published[outer]})
+	}
+	return all, nil
+}
+
 // containerOptions returns the environment of the instance's container, and its options, image and
 // arguments for create or run.
-func containerOptions(ctx context.Context, ref drivers.Ref, image string, port, inner int) (env, args []string, err error) {
+func containerOptions(ref drivers.Ref, image string, port, inner int, published []publishedPort) (env, args []string, err error) {
 	spec, c, vars := ref.Spec.Process, ref.Spec.Process.Container, variables(ref, port)
 	add := func(option, format string, values ...any) {
 		args = append(args, option+"="+fmt.Sprintf(format, values...))
@@ -68,20 +94,8 @@ func containerOptions(ctx context.Context, ref drivers.Ref, image string, port, 
 	if n := spec.Limits.OpenFiles; n > 0 {
 		add("--ulimit", "nofile=%d:%[1]d", n)
 	}
-	published := map[int]int{port: inner, ref.Spec.Metrics.Port: ref.Spec.Metrics.Port}
-	if spec.NamesMetricsPort() {
-		published[port+1] = port + 1
-	}
-	for _, outer := range slices.Sorted(maps.Keys(published)) {
-		if outer == 0 || c.HostNetwork {
-			continue
-		}
-		ips, err := net.DefaultResolver.LookupNetIP(ctx, "ip", ref.Host)
-		if err != nil {
-			return nil, nil, fmt.Errorf("publish the container's port: %w", err)
-		}
-		ip := ips[max(0, slices.IndexFunc(ips, func(ip netip.Addr) bool { return ip.Unmap().Is4() }))].Unmap()
-		add("--publish", "%s:%d", owned.Address(ip.String(), outer), published[outer])
+	for _, p := range published {
+		add("--publish", "%s:%d", p.address, p.inner)
 	}
 	if inner != 0 {
 		vars["port"], vars["address"] = strconv.Itoa(inner), owned.Address("0.0.0.0", inner)

@@ -40,6 +40,8 @@ type Config struct {
 	// Helper is the command that runs ExecWithLimits. A command based on /proc/self/exe
 	// keeps working after the binary is replaced.
 	Helper []string
+	// Relay is the command that runs the function Relay. Containers need it.
+	Relay []string
 	// Cgroup is a cgroup v2 directory delegated to the agent. If it is empty, the driver
 	// finds an instance's processes through /proc and limits memory with an rlimit.
 	Cgroup string

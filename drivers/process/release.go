@@ -114,7 +114,11 @@ func (d *Driver) handOverContainer(ctx context.Context, ref drivers.Ref, r recor
 	if _, fromRegistry := image.Pin(pullable); fromRegistry { // the unit pulls it again after a prune
 		image.ID = pullable.String()
 	}
-	env, args, err := containerOptions(ctx, ref, image.ID, r.Port, inner)
+	ports, err := publishedPorts(ctx, ref, r.Port, inner)
+	if err != nil {
+		return "", err
+	}
+	env, args, err := containerOptions(ref, image.ID, r.Port, inner, ports)
 	if err == nil {
 		err = durable.WriteFile(p.At(environmentFile), []byte(strings.Join(env, "\n")+"\n"), 0o600)
 	}
@@ -127,11 +131,15 @@ func (d *Driver) handOverContainer(ctx context.Context, ref drivers.Ref, r recor
 	}
 	// All containers have the same name, so the engine never runs two.
 	script := fmt.Sprintf(`%[1]s wait "$0"; %[1]s rm --volumes "$0"; exec %[1]s run --rm --name "$0" "$@"`, standalone.ShellWords(program...))
-	return install(ctx, standalone.Service{
+	message, err := install(ctx, standalone.Service{
 		Ref: ref, Role: standalone.Active, Address: r.Address(ref.Host), Data: p.Data(), StopTimeout: ref.Spec.Process.StopGrace.D() + cleanUpWithin,
 		Command:  slices.Concat([]string{"/bin/sh", "-c", script, name, "--env-file", p.At(environmentFile)}, args),
 		Settings: []string{"ExecStop=-" + standalone.CommandLine(append(program, "stop", name)...)}, Attaches: r.alive(),
 	})
+	if len(ports) > 0 && ref.Spec.Process.Container.Publish == forestall.PublishRelay {
+		message += "; the unit's next container is published by the engine, which bypasses this host's firewall"
+	}
+	return message, err
 }
 
 // install hands a service to systemd, together with its process.serve request.

@@ -68,6 +68,9 @@ func launchConfigOf(ref drivers.Ref, port int) *launchConfig {
 	if c := spec.Container; spec.Image != "" {
 		set("process.image", spec.Artifact)
 		set("process.container", fmt.Sprintf("%d %q %q %q %v %v", c.Port, c.Entrypoint, c.Args, c.Volumes, c.HostNetwork, c.Privileged))
+		if c.Publish == forestall.PublishRelay {
+			set("process.container.publish", c.Publish)
+		}
 		for _, text := range c.Volumes {
 			if v, err := forestall.ParseVolume(text); err == nil && v.ReadOnly {
 				watch("process.container.volumes", v.Source)

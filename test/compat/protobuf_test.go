@@ -25,7 +25,7 @@ const protobufPackage = "forestall.v1"
 var internalRPCs = []string{
 	"AgentLink", "AgentPeer", "Enrollment", "FederationLink", "ServerCertificates",
 	"Console.ListHistory", "Federation.AdmitDatacenter", "HostAdmission.AdmitHost", "HostAdmission.WithdrawHost",
-	"Secrets.SyncSecrets", "Security.CopyAuditLog", "Security.GetServerKeys", "Security.SyncKeys",
+	"Secrets.SyncSecrets", "Security.CopyAuditLog", "Security.GetServerKeys", "Security.SyncKeys", "Security.IssueMigrationCertificate",
 }
 
 // buildImage returns the descriptors of the API in root.

@@ -52,8 +52,17 @@ type Container struct {
 	}
 	Mounts          []Mount
 	NetworkSettings struct {
-		Ports map[string][]struct{ HostPort string }
+		Ports    map[string][]struct{ HostPort string }
+		Networks map[string]struct{ IPAddress string }
 	}
+}
+
+// IP returns the container's address on the engine's network, or "" if it has none.
+func (c Container) IP() (ip string) {
+	for _, network := range c.NetworkSettings.Networks {
+		ip = max(ip, network.IPAddress)
+	}
+	return ip
 }
 
 // Mount is a volume or a bind mount of a container.
@@ -98,46 +107,48 @@ type Launch struct {
 
 // Start creates and starts a container through the open gate of its instance, and then closes the gate,
 // so that nothing can restart the container. The process is zero if the container has already exited.
-func (e *Engine) Start(ctx context.Context, l Launch) (id string, first procset.Proc, err error) {
+func (e *Engine) Start(ctx context.Context, l Launch) (c Container, first procset.Proc, err error) {
 	slot := SlotOf(l.Dir)
 	defer func() { err = errors.Join(err, slot.Close()) }()
 	if err := e.markUsed(); err != nil {
-		return "", first, err
+		return c, first, err
 	}
-	id, err = e.run(ctx, createWithin, strings.Join(l.Env, "\n"), slices.Concat([]string{
+	id, err := e.run(ctx, createWithin, strings.Join(l.Env, "\n"), slices.Concat([]string{
 		"create", "--name", l.Name, "--restart=no", "--env-file", "/dev/stdin",
 		"--label", dirLabel + "=" + owned.PlaceOf(l.Dir).String(), "--label", tokenLabel + "=" + l.Token,
 		"--mount", "type=bind,source=" + slot.gate(l.Token) + ",target=" + gateTarget + ",readonly",
 	}, l.Args)...)
 	if err != nil {
-		return "", first, err
+		return c, first, err
 	}
 	if id = id[strings.LastIndexByte(id, '\n')+1:]; len(id) != 64 {
-		return "", first, fmt.Errorf("the container engine has returned %q instead of a container's ID", id)
+		return c, first, fmt.Errorf("the container engine has returned %q instead of a container's ID", id)
 	}
 	if err := slot.setID(id); err != nil {
-		return "", first, err
+		return c, first, err
 	}
+	c.ID = id
 	if _, err := e.run(ctx, createWithin, "", "start", id); err != nil {
-		return id, first, err
+		return c, first, err
 	}
 	found, err := inspect[Container](ctx, e, "container", id)
 	if err != nil {
-		return id, first, err
+		return c, first, err
 	}
-	p, exists := procset.Look(found[0].State.Pid)
+	c = found[0]
+	p, exists := procset.Look(c.State.Pid)
 	if exists && p.InContainer(id) {
-		return id, p, nil
-	} else if exists && p.Alive() && found[0].State.Running {
+		return c, p, nil
+	} else if exists && p.Alive() && c.State.Running {
 		// A process that is exiting leaves its cgroup first.
 		brief, cancel := context.WithTimeout(ctx, drainWithin)
 		defer cancel()
 		if p.Ended(brief) != nil {
 			_, _ = e.run(ctx, queryWithin, "", "rm", "--force", "--volumes", id) // otherwise the janitor removes it
-			return id, first, errors.New("the container has no cgroup of its own on this host, so it could not be stopped reliably; use a local engine with cgroups enabled")
+			return c, first, errors.New("the container has no cgroup of its own on this host, so it could not be stopped reliably; use a local engine with cgroups enabled")
 		}
 	}
-	return id, first, nil
+	return c, first, nil
 }
 
 // watch is the observation of one running container.

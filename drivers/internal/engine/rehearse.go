@@ -59,7 +59,8 @@ func (e *Engine) Rehearse(ctx context.Context, image Image, network Network, vis
 	if err := SlotOf(l.Dir).Open(token); err != nil {
 		return err
 	}
-	id, _, err := e.Start(ctx, l)
+	started, _, err := e.Start(ctx, l)
+	id := started.ID
 	if id != "" && (err == nil || containsAny(err.Error(), program)) {
 		err = nil
 	} else {

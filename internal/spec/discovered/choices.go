@@ -38,6 +38,9 @@ var choices = []choice{
 		open: OmitsRedisBackendTLS, safe: forestall.GroupSpec.RoutesToRedisTLS, recent: true,
 		set: func(s *forestall.GroupSpec) { *s = WithRedisBackendTLS(*s) },
 	}, {
+		open: OmitsMigrationTLS, safe: func(s forestall.GroupSpec) bool { return s.Libvirt != nil && s.Libvirt.Migration.Encrypts() }, recent: true,
+		set: func(s *forestall.GroupSpec) { *s = WithMigrationTLS(*s) },
+	}, {
 		open: func(s forestall.GroupSpec) bool {
 			p := s.Postgres
 			return p != nil && p.TLS == forestall.TLSIssued && p.Adopt == nil && p.StandbyOf == "" && len(p.HBA) == 0 &&
@@ -66,6 +69,22 @@ var choices = []choice{
 		},
 		problem: "its servers admit clients without TLS, and Forestall cannot see all of those; " +
 			"set " + requireTLS + " in mysql.settings to ON, or to OFF to keep them",
+	}, {
+		open: func(s forestall.GroupSpec) bool {
+			p := s.Process
+			return p != nil && p.Image != "" && !p.Container.HostNetwork && p.Container.Publish == "" &&
+				(!s.IsWorker() || s.Metrics.Port != 0 || p.NamesMetricsPort())
+		},
+		safe: func(s forestall.GroupSpec) bool {
+			return s.Process != nil && s.Process.Container.Publish == forestall.PublishRelay
+		},
+		set: func(s *forestall.GroupSpec) {
+			s.Process = new(*s.Process)
+			s.Process.Container.Publish = forestall.PublishRelay
+		},
+		recent: true,
+		problem: "its containers' ports bypass the nodes' firewalls, and Forestall cannot see who relies on that; " +
+			"open them to the nodes, set process.container.publish to relay and restart the group, or set it to engine to keep that",
 	}, {
 		open: func(s forestall.GroupSpec) bool {
 			return s.Metrics.Scheme == "https" && s.Metrics.TLS == "" && (s.External != nil || s.Libvirt != nil)
@@ -133,12 +152,24 @@ func WithRequiredTLS(spec forestall.GroupSpec) forestall.GroupSpec {
 
 // OmitsRedisBackendTLS reports whether the routers of a Redis group could use its second port, and the spec leaves that open.
 func OmitsRedisBackendTLS(s forestall.GroupSpec) bool {
-	return s.Redis != nil && s.Redis.ReplicationTLS == forestall.TLSIssued && s.Listen != nil && s.Listen.BackendTLS == ""
+	return s.HasSecondTLSPort() && s.Listen != nil && s.Listen.BackendTLS == ""
 }
 
 // WithRedisBackendTLS returns spec with routers that use the second port.
 func WithRedisBackendTLS(spec forestall.GroupSpec) forestall.GroupSpec {
 	spec.Listen = new(*spec.Listen)
 	spec.Listen.BackendTLS = forestall.BackendTLSVerifyFull
+	return spec
+}
+
+// OmitsMigrationTLS reports whether spec is that of a VM, and leaves the encryption of its migrations open.
+func OmitsMigrationTLS(s forestall.GroupSpec) bool {
+	return s.Libvirt != nil && s.Libvirt.Migration.TLS == nil
+}
+
+// WithMigrationTLS returns the spec of a VM with encrypted migrations.
+func WithMigrationTLS(spec forestall.GroupSpec) forestall.GroupSpec {
+	spec.Libvirt = new(*spec.Libvirt)
+	spec.Libvirt.Migration.TLS = new(true)
 	return spec
 }

@@ -65,9 +65,6 @@ func KeepTLS(stored, spec forestall.GroupSpec) forestall.GroupSpec {
 	return spec
 }
 
-// HasSecondPort reports whether the group's servers present their issued certificate at forestall.RedisTLSPort.
-func HasSecondPort(spec forestall.GroupSpec) bool { return spec.Redis != nil }
-
 // UnseenTLSObstacle returns why issued certificates could break a running group although its hosts report no obstacle, or "".
 func UnseenTLSObstacle(spec forestall.GroupSpec) string {
 	if p := spec.Postgres; p != nil && p.Adopt != nil {

@@ -43,7 +43,7 @@ func PlaintextOf(s forestall.GroupSpec, awaitsRestart bool) (all []Plaintext) {
 		add(s.Listen == nil || !s.Listen.IsLoopback(), "the connections of clients", "set listen.address to 127.0.0.1, or create the group with redis.tls")
 	}
 	if s.Libvirt != nil {
-		add(!s.Libvirt.Migration.TLS, "VM migration", "set libvirt.migration.tls to true")
+		add(!s.Libvirt.Migration.Encrypts(), "VM migration", "set libvirt.migration.tls to true")
 		add(strings.HasPrefix(s.Libvirt.Migration.URI, "qemu+tcp:"), "the libvirt connection for migrations", "use qemu+ssh or qemu+tls in libvirt.migration.uri")
 	}
 	if l := s.Listen; l != nil && (l.IsHTTP() || l.Protocol == forestall.ProtocolPostgres) && l.TLS != forestall.TLSPass {

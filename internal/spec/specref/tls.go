@@ -30,7 +30,7 @@ func DatabaseTLSOf(spec forestall.GroupSpec) DatabaseTLS {
 
 // ReplicatesWithIssuedTLS reports whether standbys verify their source against the cluster's CA.
 func ReplicatesWithIssuedTLS(spec forestall.GroupSpec) bool {
-	return DatabaseTLSOf(spec).Issued || spec.Redis != nil && spec.Redis.ReplicationTLS == forestall.TLSIssued
+	return DatabaseTLSOf(spec).Issued || spec.HasSecondTLSPort()
 }
 
 func settingOf(settings map[string]string, name string) string {

@@ -28,6 +28,8 @@ func pendingStep(spec forestall.GroupSpec) step {
 		return (*round).encryptRedisRouting
 	case spec.OffersTLS():
 		return (*round).requireTLS
+	case discovered.OmitsMigrationTLS(spec):
+		return (*round).encryptMigrations
 	}
 	return nil
 }
@@ -66,8 +68,9 @@ func isSteady(s fsm.State, g forestall.Group) bool {
 
 // secondPorts returns the TLS addresses of a Redis group's running servers.
 func (r *round) secondPorts(g forestall.Group) (addresses []string) {
+	second := discovered.WithIssuedTLS(g.Spec).HasSecondTLSPort()
 	for _, resource := range r.state.ResourcesOf(g.Spec.ID) {
-		if discovered.HasSecondPort(g.Spec) && resource.Address != "" && (resource.IsActive() || resource.Tier == forestall.Hot) {
+		if second && resource.Address != "" && (resource.IsActive() || resource.Tier == forestall.Hot) {
 			addresses = append(addresses, forestall.RedisTLSAddress(resource.Address))
 		}
 	}
@@ -118,6 +121,24 @@ func (r *round) encryptRedisRouting(ctx context.Context, g forestall.Group) (*fo
 		return nil, fmt.Sprintf("its routers connect without TLS (%s); open that port, or set listen.backend_tls to disable to keep that", obstacle)
 	case all:
 		return new(discovered.WithRedisBackendTLS(g.Spec)), ""
+	}
+	return nil, ""
+}
+
+func (r *round) encryptMigrations(ctx context.Context, g forestall.Group) (*forestall.GroupSpec, string) {
+	if !isSteady(r.state, g) {
+		return nil, ""
+	}
+	hosts := slices.DeleteFunc(slices.Collect(r.state.Nodes()), func(n forestall.Node) bool {
+		runs := slices.ContainsFunc(r.state.ResourcesOf(g.Spec.ID), func(resource forestall.Resource) bool { return resource.Node == n.ID })
+		return !runs && !discovered.MayHost(g.Spec, n) && !slices.Contains(g.Spec.Libvirt.Migration.Environments, n.Environment)
+	})
+	switch obstacle, all := r.obstacleOn(ctx, hosts, discovered.Query{IssuedTLS: &g.Spec, Review: &discovered.Review{}}); {
+	case obstacle != "":
+		return nil, fmt.Sprintf("its migrations are not encrypted (%s); "+
+			"set libvirt.migration.tls to true if QEMU has certificates on every node, or to false to keep that", obstacle)
+	case all:
+		return new(discovered.WithMigrationTLS(g.Spec)), ""
 	}
 	return nil, ""
 }

@@ -4,7 +4,7 @@
 set -euo pipefail
 state=$1
 rm -rf "$state/run"
-mkdir -p "$state"/{run,etc/libvirt/pki,var/{lib/libvirt/images,log/libvirt/qemu,cache},dev/{pts,net,shm}}
+mkdir -p "$state"/{run,etc/{libvirt,pki},var/{lib/libvirt/images,log/libvirt/qemu,cache},dev/{pts,net,shm}}
 hostname "$2"
 # Debian's libvirt expects this account, but libvirt-daemon does not create it.
 printf 'root:x:0:0::/:\nlibvirt-qemu:x:64055:64055::/:\nsshd:x:100:100::/:\n' >"$state/etc/passwd"
@@ -30,7 +30,6 @@ namespaces = []
 stdio_handler = "file"
 swtpm_user = "root"
 swtpm_group = "root"
-migrate_tls_x509_cert_dir = "/etc/libvirt/pki"
 CONF
 # virt-install reads the USB device names from there.
 [ ! -d /var/lib/usbutils ] || cp -r /var/lib/usbutils "$state/var/lib"
@@ -41,7 +40,7 @@ for node in null zero random urandom net/tun; do
 done
 # An overlay, because a bind mount on /etc/passwd disappears when the machine adds a user.
 mount -n -t overlay etc -o "lowerdir=$state/etc:/etc" /etc
-for path in etc/libvirt var/{lib,log,cache} dev run; do
+for path in etc/{libvirt,pki} var/{lib,log,cache} dev run; do
 	mount -n --rbind "$state/$path" "/$path"
 done
 # The shell reaps QEMU processes and restarts a killed daemon.
