@@ -12,6 +12,7 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/api/rpc"
+	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/internal/spec/conf"
 	"github.com/forestall/forestall/internal/spec/discovered"
 	"github.com/forestall/forestall/server/fsm"
@@ -88,13 +89,19 @@ func (p *Participant) ApplyGroup(ctx context.Context, w rpc.Write, spec forestal
 		if err != nil {
 			return err // an export would leave the group without a leader
 		}
+		for range 20 { // an outdated copy would take the group for a new one; the last entry may be Raft's own
+			if _, known := p.State().Group(spec.ID); known || p.State().Index() >= leader.GetLastIndex() || !backoff.Sleep(ctx, 50*time.Millisecond) {
+				break
+			}
+		}
 		log := p.State()
 		current := log.Index() >= leader.GetLastIndex() // an outdated copy cannot prove that nothing would change
 		if spec, err = crossSiteSpec(log, p.name(), spec); err != nil {
 			return err
 		}
-		stored, _ := log.Group(spec.ID)
-		spec = discovered.WithSafeChoices(&stored.Spec, discovered.KeepTLS(stored.Spec, discovered.KeepSoftware(stored.Spec, spec)), false)
+		if spec, err = p.withDefaultsOf(log, spec); err != nil {
+			return err
+		}
 		exports, log, err := p.planExports(log, spec)
 		if err != nil {
 			return err
@@ -133,6 +140,22 @@ func (p *Participant) ApplyGroup(ctx context.Context, w rpc.Write, spec forestal
 		return nil
 	})
 	return out, err
+}
+
+// withDefaultsOf gives a new group the safe defaults, and lets any other keep what the leader chose for it.
+func (p *Participant) withDefaultsOf(log fsm.State, spec forestall.GroupSpec) (forestall.GroupSpec, error) {
+	stored, exists := log.Group(spec.ID)
+	if !exists {
+		stored, exists = p.local.Raft.State().Group(spec.ID)
+	}
+	current := log.Has(fsm.SafeDefaults)
+	if err := discovered.CheckProbeSecrets(stored.Spec, spec); err != nil && current {
+		return spec, fmt.Errorf("group %s: %w: %w", spec.ID, forestall.ErrInvalid, err)
+	}
+	if !exists {
+		return discovered.WithSafeChoices(nil, spec, current), nil
+	}
+	return discovered.WithSafeChoices(&stored.Spec, discovered.KeepTLS(stored.Spec, discovered.KeepSoftware(stored.Spec, spec)), current), nil
 }
 
 // planExports returns the commands that move the spec's group and its dependencies from the
