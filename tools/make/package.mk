@@ -27,7 +27,7 @@ install: build bin/forestall-provider-ec2 ## Install the programs, units, comple
 # The test upgrades between two builds of this tree that differ in their version.
 test-package = PROGRAMS='server agent forestall' FORMATS='$(2)' tools/package/build.sh bin/packages/$(1) $(1) '-X $(MODULE)/internal/version.version=$(1)' $$(go env GOARCH)
 
-test-packages: build ## Install the packages under systemd, run a predicted move, upgrade under load and uninstall (root)
+test-packages: build deps-containers ## Install the packages under systemd, run a predicted move, upgrade under load and uninstall (root)
 	@tools/apt-get.sh /lib/systemd/systemd:systemd dbus-daemon:dbus ip:iproute2 rpm:rpm ruby:ruby ansible-playbook:ansible-core
 	@tools/postgres.sh
 	@tools/apt-get.sh /usr/bin/aiosmtpd:python3-aiosmtpd /usr/sbin/nft:nftables curl:curl /usr/sbin/logrotate:logrotate
