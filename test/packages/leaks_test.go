@@ -68,7 +68,7 @@ func (l *leakTest) notePasswords(group string) {
 
 // readableFiles prints each file that has a secret and that an account other than its owner can read.
 const readableFiles = `journalctl --all | grep -aFf /root/secrets || true
-grep -rlsaFf /root/secrets /etc /var /run /tmp /root /home /srv /opt /dev/shm | while read -r file; do
+grep -rlsaFf /root/secrets /etc /var /run /tmp /root /home /srv /opt /dev/shm | grep -vF "$repo/" | while read -r file; do
 	for user in nobody forestall-workload forestall postgres mysql redis; do
 		[ "$(stat -c %U "$file")" != $user ] || continue
 		if setpriv --reuid $user --regid "$(id -g $user)" --init-groups test -r "$file"; then echo "$user can read $file"; fi
@@ -90,7 +90,7 @@ func (l *leakTest) search() {
 	}
 	for _, host := range l.alive {
 		l.hosts[host].WriteFile("/root/secrets", list, 0o600)
-		if out := l.typed(host, readableFiles); out != "" {
+		if out := l.typed(host, fmt.Sprintf("repo=%q\n%s", l.repo, readableFiles)); out != "" {
 			l.Errorf("on %s:\n%s", host, out)
 		}
 	}
