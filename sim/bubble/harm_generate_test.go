@@ -119,6 +119,9 @@ func generateSmallLayout(r *rand.Rand) layout {
 		if g.Kind == forestall.Service && g.WriterPolicy == forestall.Multi && r.IntN(2) == 0 {
 			g.Listen.Protocol = forestall.ProtocolHTTP
 		}
+		if g.Redis != nil { // the simulated servers have no second port
+			g.Listen.BackendTLS = forestall.BackendTLSDisable
+		}
 		l.groups = append(l.groups, g)
 	}
 	for _, host := range l.hosts() {

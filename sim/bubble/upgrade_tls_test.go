@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/agent"
+	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestall"
 	pb "github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/drivers"
@@ -95,5 +96,36 @@ func TestCARotationWaitsUntilTheDatabasesHaveLoadedIt(t *testing.T) {
 		}
 		stuck.Store(false)
 		c.Until(time.Minute, "the rotation", func() bool { return securityStatus(c).GetRotation() == "" })
+	})
+}
+
+func TestRouterCannotTakeTheTLSPortOfRedis(t *testing.T) {
+	withPair(t, layout{}, func(z *threeZones) {
+		cache := z.spec
+		cache.ID, cache.Driver, cache.Postgres, cache.Redis = "cache", "redis", nil, &forestall.RedisSpec{PasswordFile: missingFile, Port: 6379}
+		cache.Listen = &forestall.ListenSpec{Address: "127.0.0.1:6380"}
+		z.Apply(cache)
+		z.spec.Listen = &forestall.ListenSpec{Address: "0.0.0.0:16379"}
+		spec, err := convert.Message(z.spec, &pb.GroupSpec{})
+		z.must(err)
+		if _, err := z.API.ApplyGroup(z.t.Context(), &pb.ApplyGroupRequest{Spec: spec}); err == nil || !strings.Contains(err.Error(), "the TLS port of cache") {
+			z.t.Errorf("got %v", err)
+		}
+	})
+}
+
+func TestUpgradeEncryptsTheMigrationsOfAStoredVM(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := startVMs(t, 1, func(int, *forestall.GroupSpec) {})
+		encrypts := func() bool { return f.Group("vm00").Spec.Libvirt.Migration.Encrypts() }
+		if !encrypts() {
+			t.Fatal("a new group does not encrypt its migrations")
+		}
+		upgradeFrom(f.Cluster, 7, func(s *forestall.GroupSpec) { s.Libvirt = f.groups[0].Libvirt })
+		if time.Sleep(2 * time.Minute); encrypts() {
+			t.Fatal("the spec changed while a downgrade was possible")
+		}
+		Call(f.Cluster, f.API.RaiseFeatureVersion, &pb.RaiseFeatureVersionRequest{})
+		f.Until(5*time.Minute, "encrypted migrations", encrypts)
 	})
 }

@@ -91,8 +91,9 @@ func TestRejectedImageIsNotUsedForRepairs(t *testing.T) {
 
 func TestImageDoesNotReplaceACommandThatHasARunningStandby(t *testing.T) {
 	t.Parallel()
+	const hot = "standbys: [{environment: west, tier: hot, when: {always: true}}]\n"
 	s := startSite(t, "podman", "")
-	s.run(s.applying("process: {command: [/bin/busybox, httpd, -f, -p, \"${address}\"]}\n" + routed + "standbys: [{environment: west, when: {always: true}}]\n" + quick)...)
+	s.run(s.applying("process: {command: [/bin/busybox, httpd, -f, -p, \"${address}\"]}\n" + routed + hot + quick)...)
 	s.rejects("would be a second writer", s.applying(s.writerSpec("first", writer))...)
 }
 

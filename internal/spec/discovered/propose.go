@@ -205,10 +205,15 @@ func PortsOf(spec forestall.GroupSpec, resources []forestall.Resource) (ports []
 	for _, r := range resources {
 		ports = append(ports, portOf(r.Address))
 	}
-	if r := spec.Redis; r != nil && r.Port != 0 && r.ReplicationTLS == forestall.TLSIssued {
-		ports = append(ports, r.Port+10000) // for its replicas
+	return append(ports, serverPort(spec), SecondPort(spec))
+}
+
+// SecondPort returns the fixed port at which a group's servers present their issued certificate, or 0.
+func SecondPort(spec forestall.GroupSpec) int {
+	if port := serverPort(spec); port != 0 && spec.HasSecondTLSPort() {
+		return forestall.RedisTLSPort(port)
 	}
-	return append(ports, serverPort(spec))
+	return 0
 }
 
 func serverPort(spec forestall.GroupSpec) int {

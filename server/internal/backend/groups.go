@@ -18,7 +18,7 @@ import (
 // ApplyGroup creates or updates a group, and returns the planner's next decision for it.
 func (b *Backend) ApplyGroup(ctx context.Context, w rpc.Write, spec forestall.GroupSpec) (rpc.Applied, error) {
 	warnings, err := b.checkNodes(b.raft.State(), spec, w.Strict)
-	if err := cmp.Or(err, checkSpecChange(b.raft.State(), spec), b.checkTLSChange(b.raft.State(), spec)); err != nil {
+	if err := cmp.Or(err, checkSpecChange(b.raft.State(), spec), b.checkTLSChange(b.raft.State(), spec), checkSecondPorts(b.raft.State(), spec)); err != nil {
 		return rpc.Applied{}, b.raft.Refuse(ctx, w, err)
 	}
 	if err := b.checkExposure(ctx, b.raft.State(), spec); err != nil {
