@@ -22,7 +22,6 @@ var readsProse = map[string]string{
 	"routing/proxy/session.go": "these reasons are metric labels",
 
 	"internal/net/promapi/promapi.go":      "the warnings of Prometheus have no codes",
-	"drivers/libvirt/certificates.go":      "an error of libvirt without a code",
 	"drivers/postgres/start.go":            "the log of PostgreSQL",
 	"internal/net/snmp/client.go":          "an error of gosnmp without a type",
 	"routing/proxy/http2_backend.go":       "net/http does not export the errors that follow a GOAWAY",
