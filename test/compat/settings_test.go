@@ -33,6 +33,8 @@ var changedSettings = []*regexp.Regexp{
 	regexp.MustCompile(`^reapplied 0\.[1-3]\.0 web\..*\.(Status|passes)$`),
 	// A single-writer program gets cold standbys by default.
 	regexp.MustCompile(` single\.(DefaultTier\(\)|Digest\(\)|Standbys\[0\]\.Tier)$`),
+	// An absent migration.tls still means no encryption, until the leader has checked the hosts.
+	regexp.MustCompile(`\.Migration\.(Resolved\(\)\.)?TLS$`),
 	// These methods described the feature version of a spec, and resolved no setting.
 	regexp.MustCompile(`\.(FeatureVersion|Uses(Security|Service|Capacity|Redis)Options|UsesExtendedAdoption|UsesExternalReplication|UsesBackups)\(\)$`),
 }
