@@ -51,8 +51,8 @@ help-all: ## List every target
 	@$(call describe,[a-z0-9/-]+,28) | LC_ALL=C sort
 
 deps: tools/node_modules/.stamp ## Install build and test dependencies (non-interactive, safe to repeat)
-	@go version | awk '{ split(substr($$3, 3), v, "."); exit !(v[1] > 1 || v[2] >= 26) }' || \
-		{ echo "deps: $$(go version): install Go 1.26 or newer" >&2; exit 1; }
+	@go version | awk '{ split(substr($$3, 3), v, "."); exit !(v[1] > 1 || v[2] >= 27) }' || \
+		{ echo "deps: $$(go version): install Go 1.27 or newer" >&2; exit 1; }
 	@tools/postgres.sh
 	@tools/unstarted.sh /usr/bin/redis-server:redis-server:redis-server /usr/sbin/haproxy:haproxy:haproxy /usr/bin/prometheus:prometheus:prometheus /usr/sbin/named:bind9:named \
 		/usr/sbin/mariadbd:mariadb-server:mariadb /usr/bin/mariadb-backup:mariadb-backup:mariadb
@@ -74,7 +74,7 @@ test/smoke/testdata/%/node_modules/.stamp: test/smoke/testdata/%/package-lock.js
 	@touch $@
 
 # The web UI is embedded in the server if Node.js is recent enough to build it.
-UI ?= $(shell node -e 'const [a, b] = process.versions.node.split("."); process.exit(a > 20 || a == 20 && b >= 19 ? 0 : 1)' 2>/dev/null && echo ui/dist/app/index.html)
+UI ?= $(shell node -e 'process.exit(parseInt(process.versions.node) >= 26 ? 0 : 1)' 2>/dev/null && echo ui/dist/app/index.html)
 
 ui/node_modules/.stamp: ui/package-lock.json
 	cd ui && npm ci --ignore-scripts --no-audit --no-fund
@@ -104,7 +104,7 @@ bench-ui: ui/dist/app/index.html build ## Measure the web UI's first load with 2
 PROGRAMS := ./cmd/server ./cmd/agent ./cmd/forestall ./examples/shop ./examples/ledger
 program   = $(if $(filter %/server %/agent,$1),forestall-)$(notdir $1)
 build: $(UI) ## Build the server, agent, CLI and demo workloads into bin/
-	@test -f ui/dist/app/index.html || echo 'building without the web UI, which needs Node.js 20.19 or newer'
+	@test -f ui/dist/app/index.html || echo 'building without the web UI, which needs Node.js 26 or newer'
 	@echo 'building the programs into bin/ (several minutes with an empty Go build cache)'
 	@go list -export $(PROGRAMS) >/dev/null
 	@$(foreach p,$(PROGRAMS),go build -ldflags '$(LDFLAGS)' -o bin/$(call program,$p) $p &&) true

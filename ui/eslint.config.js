@@ -9,7 +9,7 @@ export default ts.config(
   { files: ["**/*.js"], languageOptions: { globals: { ...globals.node, ...globals.browser } } },
   {
     files: ["src/**/*.{ts,tsx}"],
-    extends: [ts.configs.recommendedTypeChecked, hooks.configs["recommended-latest"]],
+    extends: [ts.configs.recommendedTypeChecked, hooks.configs.flat.recommended],
     languageOptions: { parserOptions: { projectService: true } },
     rules: {
       "no-restricted-syntax": [

@@ -11,7 +11,7 @@ import (
 )
 
 const noUI = `This forestall-server was built without the web UI.
-To include it, install Node.js 20.19 or newer and run "make build" in the source directory.
+To include it, install Node.js 26 or newer and run "make build" in the source directory.
 The CLI, gRPC and the REST API work without it.
 `
 

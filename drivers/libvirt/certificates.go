@@ -120,8 +120,10 @@ func saveCertificates(dir string, owner int, cas, certificate, key []byte) error
 		mode    fs.FileMode
 	}{
 		{caFile, cas, 0o644}, // the first, because it marks the directory
-		{"server-key.pem", key, 0o600}, {"client-key.pem", key, 0o600},
-		{"server-cert.pem", certificate, 0o644}, {"client-cert.pem", certificate, 0o644},
+		{"server-key.pem", key, 0o600},
+		{"client-key.pem", key, 0o600},
+		{"server-cert.pem", certificate, 0o644},
+		{"client-cert.pem", certificate, 0o644},
 	} {
 		path := filepath.Join(dir, f.name)
 		if old, _ := os.ReadFile(path); string(old) != string(f.content) {

@@ -1,7 +1,7 @@
 // grpcurl runs the examples of docs/reference/api.md in the smoke tests.
 module github.com/forestall/forestall/tools/grpcurl
 
-go 1.26.0
+go 1.27.0
 
 tool github.com/fullstorydev/grpcurl/cmd/grpcurl
 

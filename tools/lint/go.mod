@@ -2,7 +2,7 @@
 // different reasons. See ../README.md.
 module github.com/forestall/forestall/tools/lint
 
-go 1.26.0
+go 1.27.0
 
 tool (
 	github.com/kisielk/errcheck

@@ -9,7 +9,7 @@ CLI_TARGETS := darwin/amd64 darwin/arm64 windows/amd64
 
 .PHONY: need-ui release-check release package install test-packages test-packages-short test-monitoring test-monitoring-short
 need-ui:
-	@test -n '$(UI)' || { echo 'packages include the web UI; install Node.js 20.19 or newer to build it' >&2; exit 1; }
+	@test -n '$(UI)' || { echo 'packages include the web UI; install Node.js 26 or newer to build it' >&2; exit 1; }
 
 release-check:
 	@tools/package/check-release.sh

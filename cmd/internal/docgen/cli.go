@@ -13,7 +13,7 @@ const cliIntro = "# CLI reference\n\n" +
 
 var (
 	commandList = regexp.MustCompile(`(?m)^\w+ [Cc]ommands:\n((?:  .*\n)+)`)
-	boilerplate = regexp.MustCompile(`(?m)^Global Flags:\n(?:  .*\n)+|^  -h, --help .*\n|^Use ".*\n`)
+	boilerplate = regexp.MustCompile(`(?m)^Global Flags:\n(?:  .*\n)+|^  -h, --help\b.*\n|^Use ".*\n`)
 )
 
 func cliPage() (string, error) {

@@ -72,6 +72,7 @@ export const useHistory = (group: string, seconds: number) =>
 
 /** The history since a time in Unix seconds, at the finest interval that reaches back that far. */
 export const useHistorySince = (group: string, from: number) =>
+  // eslint-disable-next-line react-hooks/purity -- each render must widen the span as time passes
   useHistory(group, [900, 10_800].find((span) => span > Date.now() / 1000 - from) ?? 86_400);
 
 export const useOperation = (id: string) =>
