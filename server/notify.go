@@ -2,11 +2,13 @@ package server
 
 import (
 	"net/http"
+	"time"
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/internal/net/netallow"
 	"github.com/forestall/forestall/server/internal/notify"
 	"github.com/forestall/forestall/server/internal/receiver"
+	"github.com/forestall/forestall/server/internal/served"
 )
 
 // Allow restricts what users can make a server do through the API.
@@ -34,6 +36,9 @@ func (s *Server) newNotifier() *notify.Service {
 	return notify.New(notify.Config{
 		ID: s.cfg.ID, Raft: s.node, Sealed: s.sealed, Send: sender.Send, CrossSite: s.federation.State, Log: s.log,
 		FileReceivers: len(s.cfg.Webhooks) + len(s.cfg.Alertmanagers),
+		Counts: func(g forestall.GroupID, from, to time.Time) (served.Outage, bool) {
+			return s.replica.Evidence.OutageDuring(g, from, to)
+		},
 		PoweredOff: func(node forestall.NodeID) bool {
 			off, _ := s.replica.Evidence.Power(node)
 			return off

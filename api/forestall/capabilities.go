@@ -49,6 +49,8 @@ type Capabilities struct {
 	// Volatile is true if the group's resources keep no log of their writes, so that a
 	// crashed one restarts empty or from an older snapshot.
 	Volatile bool `json:"-"`
+	// Frozen is true if the spec makes the primary reject writes.
+	Frozen bool `json:"-"`
 
 	// Sync is the group's synchronous replication policy.
 	Sync SyncPolicy `json:"-"`

@@ -283,6 +283,11 @@ func (s GroupSpec) postgresCapabilities(c Capabilities) Capabilities {
 	if p := s.Postgres; p != nil {
 		c.Adopt, c.AdoptReplicas, c.Sync = p.Adopt, p.AdoptReplicas, syncPolicyOf(p.SyncStandbys(), p.SyncPolicy)
 		c.Backups, c.FromBackup, c.ExternalPrimary = p.PgBackRest != nil, p.Restore != nil, p.StandbyOf
+		for name, value := range p.Settings {
+			if strings.EqualFold(name, "default_transaction_read_only") {
+				c.Frozen = c.Frozen || strings.EqualFold(value, "on") || strings.IndexAny(value, "tTyY1") == 0
+			}
+		}
 	}
 	return c
 }

@@ -39,4 +39,9 @@ type Alert struct {
 // Key identifies the alert. At most one alert per key fires at a time.
 func (a Alert) Key() string { return a.Name + "\x00" + string(a.Group) + "\x00" + a.Subject }
 
+// FollowsNodeLoss reports whether a is a consequence of the NodeLost alert of its node, which is sent to people in its place.
+func (a Alert) FollowsNodeLoss() bool {
+	return a.Node != "" && (a.Name == "GroupDown" || a.Name == "WritesWait" || a.Name == "NoStandbyReady")
+}
+
 func (a Alert) String() string { return a.Name + ": " + a.Summary }

@@ -137,19 +137,20 @@ func (x *GetIncidentResponse) GetMarkdown() string {
 
 // Incident is a period from the first sign of trouble in a group to its recovery.
 type Incident struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	Group          string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
-	Began          *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=began,proto3" json:"began,omitempty"`
-	Ended          *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=ended,proto3" json:"ended,omitempty"`                                           // absent while it continues
-	Cause          string                 `protobuf:"bytes,4,opt,name=cause,proto3" json:"cause,omitempty"`                                           // one sentence
-	Impact         string                 `protobuf:"bytes,5,opt,name=impact,proto3" json:"impact,omitempty"`                                         // what its clients got
-	FailedRequests float64                `protobuf:"fixed64,6,opt,name=failed_requests,json=failedRequests,proto3" json:"failed_requests,omitempty"` // estimated from the routers' history; 0 if none or unknown
-	DataLoss       string                 `protobuf:"bytes,7,opt,name=data_loss,json=dataLoss,proto3" json:"data_loss,omitempty"`                     // none, possible or unknown
-	DataLossDetail string                 `protobuf:"bytes,8,opt,name=data_loss_detail,json=dataLossDetail,proto3" json:"data_loss_detail,omitempty"`
-	Entries        []*IncidentEntry       `protobuf:"bytes,9,rep,name=entries,proto3" json:"entries,omitempty"` // oldest first
-	Gaps           string                 `protobuf:"bytes,10,opt,name=gaps,proto3" json:"gaps,omitempty"`      // what is no longer known about it, or empty
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Group           string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
+	Began           *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=began,proto3" json:"began,omitempty"`
+	Ended           *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=ended,proto3" json:"ended,omitempty"`                                           // absent while it continues
+	Cause           string                 `protobuf:"bytes,4,opt,name=cause,proto3" json:"cause,omitempty"`                                           // one sentence
+	Impact          string                 `protobuf:"bytes,5,opt,name=impact,proto3" json:"impact,omitempty"`                                         // what its clients got
+	FailedRequests  float64                `protobuf:"fixed64,6,opt,name=failed_requests,json=failedRequests,proto3" json:"failed_requests,omitempty"` // as the routers counted them; 0 if none or unknown
+	DataLoss        string                 `protobuf:"bytes,7,opt,name=data_loss,json=dataLoss,proto3" json:"data_loss,omitempty"`                     // none, possible or unknown
+	DataLossDetail  string                 `protobuf:"bytes,8,opt,name=data_loss_detail,json=dataLossDetail,proto3" json:"data_loss_detail,omitempty"`
+	Entries         []*IncidentEntry       `protobuf:"bytes,9,rep,name=entries,proto3" json:"entries,omitempty"`                                                 // oldest first
+	Gaps            string                 `protobuf:"bytes,10,opt,name=gaps,proto3" json:"gaps,omitempty"`                                                      // what is no longer known about it, or empty
+	DowntimeSeconds *float64               `protobuf:"fixed64,11,opt,name=downtime_seconds,json=downtimeSeconds,proto3,oneof" json:"downtime_seconds,omitempty"` // in which no request completed; absent unless all routers have counted that
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Incident) Reset() {
@@ -252,6 +253,13 @@ func (x *Incident) GetGaps() string {
 	return ""
 }
 
+func (x *Incident) GetDowntimeSeconds() float64 {
+	if x != nil && x.DowntimeSeconds != nil {
+		return *x.DowntimeSeconds
+	}
+	return 0
+}
+
 type IncidentEntry struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	At    *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"`
@@ -348,7 +356,7 @@ const file_forestall_v1_incidents_proto_rawDesc = "" +
 	"\x13GetIncidentResponse\x122\n" +
 	"\bincident\x18\x01 \x01(\v2\x16.forestall.v1.IncidentR\bincident\x124\n" +
 	"\tincidents\x18\x02 \x03(\v2\x16.forestall.v1.IncidentR\tincidents\x12\x1a\n" +
-	"\bmarkdown\x18\x03 \x01(\tR\bmarkdown\"\xed\x02\n" +
+	"\bmarkdown\x18\x03 \x01(\tR\bmarkdown\"\xb2\x03\n" +
 	"\bIncident\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x120\n" +
 	"\x05began\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05began\x120\n" +
@@ -360,7 +368,9 @@ const file_forestall_v1_incidents_proto_rawDesc = "" +
 	"\x10data_loss_detail\x18\b \x01(\tR\x0edataLossDetail\x125\n" +
 	"\aentries\x18\t \x03(\v2\x1b.forestall.v1.IncidentEntryR\aentries\x12\x12\n" +
 	"\x04gaps\x18\n" +
-	" \x01(\tR\x04gaps\"\xb5\x01\n" +
+	" \x01(\tR\x04gaps\x12.\n" +
+	"\x10downtime_seconds\x18\v \x01(\x01H\x00R\x0fdowntimeSeconds\x88\x01\x01B\x13\n" +
+	"\x11_downtime_seconds\"\xb5\x01\n" +
 	"\rIncidentEntry\x12*\n" +
 	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x1a\n" +
@@ -413,6 +423,7 @@ func file_forestall_v1_incidents_proto_init() {
 	if File_forestall_v1_incidents_proto != nil {
 		return
 	}
+	file_forestall_v1_incidents_proto_msgTypes[2].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -26,7 +26,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Incidents derives timelines from a group's events, alerts, decisions, operations and history.
+// Incidents returns the incidents of a group, also after its deletion.
 type IncidentsClient interface {
 	// GetIncident returns the timeline of one of a group's incidents, and lists the others.
 	GetIncident(ctx context.Context, in *GetIncidentRequest, opts ...grpc.CallOption) (*GetIncidentResponse, error)
@@ -54,7 +54,7 @@ func (c *incidentsClient) GetIncident(ctx context.Context, in *GetIncidentReques
 // All implementations must embed UnimplementedIncidentsServer
 // for forward compatibility.
 //
-// Incidents derives timelines from a group's events, alerts, decisions, operations and history.
+// Incidents returns the incidents of a group, also after its deletion.
 type IncidentsServer interface {
 	// GetIncident returns the timeline of one of a group's incidents, and lists the others.
 	GetIncident(context.Context, *GetIncidentRequest) (*GetIncidentResponse, error)

@@ -342,7 +342,7 @@ func (p *controlPlane) GetGroup(ctx context.Context, r *forestallpb.GetGroupRequ
 	if out.Group, err = view.group(g); err != nil {
 		return nil, err
 	}
-	out.Group.Diagnosis, out.Group.Fault = view.diagnoses()(g, out.GetGroup().GetFault())
+	out.Group.Diagnosis = view.diagnoses()(g, &out.Group.State, &out.Group.Fault)
 	for _, id := range s.Units()[g.Spec.ID] {
 		out.Group.Unit = append(out.Group.Unit, string(id))
 	}

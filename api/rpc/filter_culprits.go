@@ -11,10 +11,11 @@ import (
 	"github.com/forestall/forestall/internal/host/mounts"
 )
 
-// hideHostCulprits removes the culprits that may belong to other groups from the alert summaries in m.
+// hideHostCulprits removes the culprits and the names that may belong to other groups from the alert summaries in m.
 func hideHostCulprits(m proto.Message) {
 	cut := func(text string) string {
 		before, _, _ := strings.Cut(text, culprit.OnHost)
+		before, _, _ = strings.Cut(before, culprit.Affects)
 		return before
 	}
 	switch m := m.(type) {

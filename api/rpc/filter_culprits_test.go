@@ -38,6 +38,13 @@ func TestLimitedRoleSeesNoPathsOfOthers(t *testing.T) {
 	}
 }
 
+func TestAlertOfAHostHidesItsGroups(t *testing.T) {
+	alert := &forestallpb.Alert{Summary: "s1 is at risk" + culprit.Affects + "secret"}
+	if hideHostCulprits(alert); alert.GetSummary() != "s1 is at risk" {
+		t.Errorf("got %q", alert.GetSummary())
+	}
+}
+
 func TestCurrentSummariesHideTheCulpritsOfOtherGroups(t *testing.T) {
 	const summary = "full" + culprit.OnHost + "file /secret"
 	alert, found := &forestallpb.Alert{Current: summary}, &forestallpb.Problem{Headline: summary}

@@ -58,19 +58,23 @@ func (p *controlPlane) statusView(s State) statusView {
 	return v
 }
 
-// diagnoses returns a function for the diagnosis of a group and for its fault in one sentence. stored is the fault
-// according to the stored state, which decides whether there is one.
-func (v statusView) diagnoses() func(g forestall.Group, stored string) (_ *forestallpb.Diagnosis, fault string) {
+// diagnoses returns a function for the diagnosis of a group. It updates the group's state and its fault in one
+// sentence, which come from the stored state and so lag behind the verdict.
+func (v statusView) diagnoses() func(g forestall.Group, state, fault *string) *forestallpb.Diagnosis {
 	if v.diagnoser == nil {
-		return func(_ forestall.Group, stored string) (*forestallpb.Diagnosis, string) { return nil, stored }
+		return func(forestall.Group, *string, *string) *forestallpb.Diagnosis { return nil }
 	}
 	diagnose := v.diagnoser.Diagnoses()
-	return func(g forestall.Group, stored string) (*forestallpb.Diagnosis, string) {
+	return func(g forestall.Group, state, fault *string) *forestallpb.Diagnosis {
 		d := diagnose(g)
-		if all := d.GetProblems(); stored != "" && len(all) > 0 && all[0].GetKind() != "alert" && all[0].GetKind() != "rolled-back" {
-			return d, all[0].GetHeadline()
+		critical := d.GetSeverity() == "critical"
+		if critical && *state == string(forestall.Active) {
+			*state = string(forestall.Degraded)
 		}
-		return d, stored
+		if all := d.GetProblems(); (critical || *fault != "") && len(all) > 0 && all[0].GetKind() != "alert" && all[0].GetKind() != "rolled-back" {
+			*fault = all[0].GetHeadline()
+		}
+		return d
 	}
 }
 

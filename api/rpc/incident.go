@@ -32,9 +32,11 @@ func (d incidents) GetIncident(ctx context.Context, r *forestallpb.GetIncidentRe
 	if err != nil {
 		return nil, err
 	}
-	g, ok := s.Group(forestall.GroupID(r.GetGroup()))
-	if !ok {
+	g, exists := s.Group(forestall.GroupID(r.GetGroup()))
+	g.Spec.ID = forestall.GroupID(r.GetGroup())
+	out := d.backend.Incident(g, at)
+	if !exists && len(out.GetIncidents()) == 0 {
 		return nil, unknown("group", r.GetGroup())
 	}
-	return d.backend.Incident(g, at), nil
+	return out, nil
 }

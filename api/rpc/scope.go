@@ -111,11 +111,12 @@ func (l limitedRole) covers(req proto.Message) bool {
 		return textOf(r, "group") == "" || l.group(textOf(r, "group"))
 	case *forestallpb.GetGroupRequest, *forestallpb.GetGroupDocumentRequest, *forestallpb.DeleteGroupRequest, *forestallpb.AcceptGroupRequest:
 		return l.group(textOf(r, "id"))
-	case *forestallpb.GetHistoryRequest, *forestallpb.GetLogsRequest, *forestallpb.ListProbeResultsRequest, *forestallpb.GetIncidentRequest:
+	case *forestallpb.GetHistoryRequest, *forestallpb.GetLogsRequest, *forestallpb.ListProbeResultsRequest:
 		return l.group(textOf(r, "group"))
 	case *forestallpb.ListSecretsRequest:
 		return r.GetGroup() == "" || l.group(r.GetGroup())
-	case *forestallpb.CreateSecretRequest, *forestallpb.RevealSecretRequest, *forestallpb.RotateSecretRequest, *forestallpb.DeleteSecretRequest:
+	case *forestallpb.GetIncidentRequest, // incidents and secrets outlast their group
+		*forestallpb.CreateSecretRequest, *forestallpb.RevealSecretRequest, *forestallpb.RotateSecretRequest, *forestallpb.DeleteSecretRequest:
 		return l.secrets(textOf(r, "group"))
 	case *forestallpb.ApplyGroupRequest:
 		return l.spec(r.GetSpec()) && !l.inheritsSecrets(r.GetSpec().GetId())

@@ -88,9 +88,9 @@ func (c console) ListGroupSummaries(ctx context.Context, r *forestallpb.ListGrou
 		m := &forestallpb.GroupSummary{
 			Id: string(g.id), Driver: spec.Driver, State: string(g.state), Nodes: g.nodes, Autonomy: string(policy.Autonomy),
 			Preprovision: int32(firstThreshold(spec, policy)), Activate: int32(policy.Activate), Protection: convert.Protection(view.protection(*g.group)),
-			Instances: g.instances, Serving: g.serving,
+			Instances: g.instances, Serving: g.serving, Fault: g.fault,
 		}
-		m.Diagnosis, m.Fault = diagnose(*g.group, g.fault)
+		m.Diagnosis = diagnose(*g.group, &m.State, &m.Fault)
 		if g.score.Resource != "" {
 			m.Score = convert.Score(g.score)
 		}

@@ -49,7 +49,7 @@ func statusOf(s State, g forestall.Group, resources []forestall.Resource) (fores
 	if a.serving == 0 {
 		return state, a
 	}
-	for _, name := range []string{"GroupOverloaded", "WritesWait", "GroupDown"} {
+	for _, name := range []string{"InstanceUnhealthy", "GroupOverloaded", "WritesWait", "GroupDown"} {
 		alert, raised := s.Alert(forestall.Alert{Name: name, Group: g.Spec.ID}.Key())
 		if !raised || !alert.Ended.IsZero() {
 			continue

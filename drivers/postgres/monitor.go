@@ -302,6 +302,8 @@ func (s *server) checkReadiness(ctx context.Context, c *pgx.Conn, o *forestall.O
 	case st.data.Source != s.r.Source:
 		why = fmt.Sprintf("replicating from %s instead of %s", st.data.Source, s.r.Source)
 	case exceedsMaxLag(s.ref, st):
+		unreplayed := forestall.Bytes(st.data.Received.Offset - st.data.Replayed.Offset)
+		st.data.Replaying = st.data.LagBytes-unreplayed <= spec.MaxLag // it has the WAL, so a rejoin would not help
 		why = fmt.Sprintf("replication lag of %s (%v) exceeds postgres.max_lag (%s)", st.data.LagBytes, st.data.Lag.D().Round(time.Millisecond), spec.MaxLag)
 	}
 	if why == "" {

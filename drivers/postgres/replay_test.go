@@ -203,3 +203,22 @@ func TestPlannedStopIsRefusedIfServerCouldNotStart(t *testing.T) {
 	_, err := b.Try(t, (*Driver).Prepare, standby)
 	wantRefusal(t, err, "recovery_min_apply_delay is 1h")
 }
+
+func TestStandbyWhoseReplayLagsNeedsNoRejoin(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	b.Spec.Postgres.Settings["max_standby_streaming_delay"] = "-1"
+	primary, standby := b.pair(t)
+	must(t, primary, "CREATE TABLE report AS SELECT 'x' AS line")
+	conformance.Until(t, "the standby has the table", func() bool { _, err := sql(t, standby, "TABLE report"); return err == nil })
+	go func() { _, _ = sql(t, standby, "SELECT pg_sleep(200) FROM report") }() // it ends with the test
+	conformance.Until(t, "the query runs", func() bool {
+		return must(t, standby, "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'") == "1"
+	})
+	must(t, primary, "TRUNCATE report")
+	must(t, primary, "INSERT INTO report SELECT repeat('x', 1000) FROM generate_series(1, 30000)")
+	conformance.Until(t, "the standby is unready only because of its replay", func() bool {
+		o := b.Observe(t, standby)
+		return o.Data.Replaying && !o.Ready
+	})
+}

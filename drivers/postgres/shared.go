@@ -134,8 +134,7 @@ func (s *server) publish(ctx context.Context) (sharedConfig, error) {
 	}
 	shared.Settings, shared.System, shared.Local = c.settings.values(), c.system.values(), c.settings.marked()
 	values := effective(shared.Settings, s.ref.Spec.Postgres.Settings, shared.System)
-	declared := enabled(effective(s.ref.Spec.Postgres.Settings)[freezeSetting])
-	s.memory().frozen.set(enabled(values[freezeSetting]) && !declared)
+	s.memory().frozen.set(enabled(values[freezeSetting]) && !s.ref.Spec.Capabilities().Frozen)
 	if enabled(values["archive_mode"]) && !slices.Contains(shared.Local, "archive_command") {
 		shared.ArchivePaths = commandPaths(values["archive_command"])
 	}

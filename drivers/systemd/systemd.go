@@ -163,7 +163,7 @@ func (d *Driver) adopt(ctx context.Context, ref drivers.Ref, r *record, u unit) 
 		return d.start(ctx, ref, r, u)
 	}
 	if err := d.ready.Check(ctx, ref, r.Address(ref.Host)); err != nil {
-		return fmt.Errorf("%s is running, but %w; check that it listens on that address and port", r.Unit, err)
+		return fmt.Errorf("%s is running, but %w%s", r.Unit, err, ready.Hint(err))
 	}
 	if needsGate(ref.Spec) {
 		return d.checkContained(ctx, ref, *r)

@@ -9,6 +9,9 @@ import (
 // removes that part for roles that are limited to groups.
 const OnHost = ". Culprits on the host: "
 
+// Affects starts the part of a host's alert that names groups. The API removes it as it does OnHost.
+const Affects = ". It affects "
+
 // CleanName returns a name as printable UTF-8 of at most 200 bytes. A long one loses its middle.
 func CleanName(name string) string {
 	const longest, gap = 200, "..."

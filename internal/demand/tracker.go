@@ -73,7 +73,7 @@ func (t *Tracker) Observe(s Sample, service Service) {
 
 // ResumeOverload continues an overload that an earlier leader has found. Its beginning cannot be observed again.
 func (t *Tracker) ResumeOverload(now time.Time) {
-	t.learner.episode = episode{since: now, last: now, queues: true, byDemand: true}
+	t.learner.episode = episode{since: now, last: now, queues: true, byDemand: true, compared: true}
 }
 
 func (t *Tracker) strained() bool { return !t.learner.since.IsZero() }
@@ -82,13 +82,18 @@ func (t *Tracker) strained() bool { return !t.learner.since.IsZero() }
 func (t *Tracker) Unexplained() bool { return t.strained() && !t.learner.queues && !t.learner.byDemand }
 
 // Overload returns for how long the demand has exceeded the capacity, and the share of the requests that are lost.
-// Without more demand, that takes several instances, because a single one may be faulty.
+// Without a measured rise of the demand, that takes several instances at once, because a single one may be faulty.
 func (t *Tracker) Overload() (lasted time.Duration, lost float64) {
 	l := &t.learner
-	if !l.byDemand && !(l.queues && l.several && l.behind()) {
+	switch {
+	case l.queues && l.several && t.serving > 1 && l.behind():
+		lasted = l.last.Sub(l.since)
+	case l.byDemand && l.compared:
+		lasted = l.last.Sub(cmp.Or(l.otherCauseAt, l.since))
+	default:
 		return 0, 0
 	}
-	return l.last.Sub(l.since), t.lost.value / max(t.lost.value+t.done.value, 1e-9)
+	return lasted, t.lost.value / max(t.lost.value+t.done.value, 1e-9)
 }
 
 // HighLoad is the utilization from which requests queue noticeably.

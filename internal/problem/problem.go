@@ -23,7 +23,7 @@ const (
 	ReadOnly     Kind = "read-only"
 	Paused       Kind = "paused"
 	CannotWrite  Kind = "cannot-write"
-	WritesFrozen Kind = "writes-frozen" // by the setting Name
+	WritesFrozen Kind = "writes-frozen" // by the setting Name, if that is known
 	Busy         Kind = "busy"
 	ProbeFails   Kind = "probe-fails"
 	LosesWork    Kind = "loses-requests"
@@ -43,7 +43,9 @@ const (
 	KeepsFailing    Kind = "keeps-failing"   // Value times within Within, last at Since
 	Repaired        Kind = "repaired"        // Subject is a standby
 	DependencyDown  Kind = "dependency-down"
-	RouteFails      Kind = "route-fails" // the router on Node cannot serve the group's address
+	Overloaded      Kind = "overloaded"
+	CommitsWait     Kind = "commits-wait" // the primary Subject lacks Value synchronous standbys
+	RouteFails      Kind = "route-fails"  // the router on Node cannot serve the group's address
 	RouterLost      Kind = "router-lost"
 	OperationFailed Kind = "operation-failed"
 	Alert           Kind = "alert"
@@ -92,7 +94,8 @@ const (
 	ByLoad     Cause = "load"
 	ByRequest  Cause = "request"
 	ByExpiry   Cause = "expiry"
-	ByProbe    Cause = "probe" // only the probe fails
+	ByWaiting  Cause = "waiting" // like ByRequest, but no request is known to block the others
+	ByProbe    Cause = "probe"   // only the probe fails
 )
 
 // Values returns the measurements of p, by their names in the API.

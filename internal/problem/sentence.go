@@ -36,7 +36,7 @@ func (p Problem) Sentence(now time.Time) string {
 	case NotReporting:
 		return fmt.Sprintf("host %s does not report, so the state of %s is unknown", p.Node, p.Subject)
 	case SameFault:
-		return "every instance fails in the same way, which points to a dependency or the release"
+		return "every instance fails in the same way; the cause is not established"
 	case FailedRequests:
 		return "unknown: the health checks pass, and no single instance is at fault"
 	case KeepsFailing:
@@ -48,7 +48,11 @@ func (p Problem) Sentence(now time.Time) string {
 	case RouterLost:
 		return fmt.Sprintf("host %s, which routes its clients, does not report", p.Node)
 	case DependencyDown:
-		return fmt.Sprintf("%s, on which it depends, is down", p.Subject)
+		return fmt.Sprintf("%s, on which it depends, %s", p.Subject, cmp.Or(p.Note, "is down"))
+	case Overloaded:
+		return p.Subject + " is overloaded: " + p.Note
+	case CommitsWait:
+		return fmt.Sprintf("%s is waiting for synchronous standbys (%.0f missing)", p.Subject, p.Value)
 	case OperationFailed:
 		return fmt.Sprintf("the %s of %s failed%s", Noun(forestall.OperationKind(p.Name)), p.Subject, inParentheses(p.Note))
 	case RolledBack:
@@ -81,6 +85,9 @@ func (p Problem) Predicate() string {
 	case CannotWrite:
 		return "cannot store writes" + note
 	case WritesFrozen:
+		if p.Name == "" {
+			return "rejects most writes"
+		}
 		return "rejects writes, because " + p.Name + " is on"
 	case Busy:
 		return "runs but does not respond"
@@ -129,7 +136,8 @@ var causes = map[Cause]string{
 	ByShared:   ", as another instance does",
 	ByLoad:     ", while it still completes other work",
 	ByExpiry:   ", because a certificate has expired",
-	ByRequest:  ", because one request, commit or lock blocks the others",
+	ByRequest:  ", because one long transfer blocks the others",
+	ByWaiting:  ", while others still wait for a response",
 }
 
 // forecast gives one probability, the Failure Score. The date only extends the trend, so it is stated as a condition.
@@ -174,6 +182,9 @@ func (p Problem) Advice() string {
 	case CannotWrite:
 		return "free or repair the storage of " + p.Subject + " on " + p.Node
 	case WritesFrozen:
+		if p.Name == "" {
+			return `read the errors in the log of ` + p.Subject + `; for "read-only transaction", list the settings of databases and roles with \drds`
+		}
 		return "unless the freeze is intended, turn that setting off with ALTER SYSTEM RESET or in postgresql.conf, and reload"
 	case KeepsFailing:
 		return "find the cause of the failures in the log"
@@ -186,7 +197,11 @@ func (p Problem) Advice() string {
 	case Rejects:
 		return "check its log and those clients"
 	case SameFault:
-		return "check the services that it depends on, and its last release; a restart or a move is unlikely to help"
+		return "check its load, the services that it depends on, and its last release"
+	case DependencyDown:
+		return "restore " + p.Subject + " first"
+	case Overloaded:
+		return "add capacity, or reduce the load"
 	case Avoided:
 		return advice[ByInstance]
 	case LosesWork:
@@ -208,7 +223,8 @@ var advice = map[Cause]string{
 	ByLoad:     "check its log, its load, its connection limit and its dependencies",
 	ByProbe:    "check the probe's path and login, and what it tests; a restarted instance serves no client until the probe passes",
 	ByExpiry:   "renew the certificate; forestall forecast names it",
-	ByRequest:  "wait for that request, end it, or add workers to a service",
+	ByRequest:  "wait for that transfer, end it, or add workers",
+	ByWaiting:  "look for a long request, commit or lock that blocks the others, and check the network of its host",
 }
 
 // Noun names a kind of operation for use after an article.

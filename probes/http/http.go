@@ -171,6 +171,9 @@ func request(ctx context.Context, address string, from sender, c forestall.HTTPC
 			if from.authorization != "" {
 				err = probes.Unclear(fmt.Errorf("%w; check the token in options.token_file", err))
 			}
+		case http.StatusMovedPermanently, http.StatusFound, http.StatusSeeOther, http.StatusTemporaryRedirect, http.StatusPermanentRedirect:
+			target, _, _ := strings.Cut(a.header.Get("Location"), "?") // a query may hold a token
+			err = fmt.Errorf("%w; it redirects to %.200q; set options.host or http.path in its probe to match, or accept the status with http.status", err, target)
 		case http.StatusBadRequest, http.StatusMisdirectedRequest:
 			if from.host == "" {
 				err = fmt.Errorf("%w; if the service checks the Host header, set options.host in its probe", err)

@@ -48,7 +48,7 @@ func TestProbeRequiresCompleteMatchingResponse(t *testing.T) {
 		"wrong body":               {forestall.HTTPCheck{Path: "/ok", Body: "sum def"}, probes.Fail, `does not contain "sum def"`},
 		"another status":           {forestall.HTTPCheck{Path: "/busy"}, probes.Fail, "status 503 instead of 2xx"},
 		"body in the reason":       {forestall.HTTPCheck{Path: "/busy"}, probes.Fail, "too busy now"},
-		"a redirect":               {forestall.HTTPCheck{Path: "/away"}, probes.Fail, "status 302"},
+		"a redirect":               {forestall.HTTPCheck{Path: "/away"}, probes.Fail, `redirects to "/ok"; set options.host`},
 		"custom method and status": {forestall.HTTPCheck{Path: "/post", Method: "POST", Status: 201}, probes.Pass, "POST /post"},
 		"any 2xx by default":       {forestall.HTTPCheck{Path: "/post", Method: "POST"}, probes.Pass, "status 201"},
 		"an explicit 200":          {forestall.HTTPCheck{Path: "/post", Method: "POST", Status: 200}, probes.Fail, "201 instead of 200"},

@@ -126,6 +126,7 @@ type link struct {
 	loginSlot *loginSlot    // nil if the link needs no login slot
 	held      atomic.Bool   // its session is paused between transactions and can outlive the link
 	spare     atomic.Bool   // an early login that has no session or epoch yet
+	queried   atomic.Int64  // when its session sent the oldest open statement, relative to clockBase; 0 if none is open
 	cut       bool          // it was in use at the drain deadline; guarded by route.mu
 	// drop closes the connection; why is a key of endReasons. It may be called repeatedly and at
 	// any time, and does not wait for the cleanup.

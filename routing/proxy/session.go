@@ -239,7 +239,7 @@ func (s *session) run(ctx context.Context) {
 			if whole {
 				s.mu.Lock()
 				s.tracker.clientMessage(m)
-				s.opening.onClientMessage(m)
+				s.trackRequest(m)
 				s.mu.Unlock()
 			}
 		}
@@ -606,7 +606,7 @@ func skipsStandby(m message) bool {
 }
 
 // responseKeep lists the message types whose bodies splitResponses needs.
-const responseKeep = serverKeep + "EKNRS"
+const responseKeep = serverKeep + "CEKNRS"
 
 // trackResponse updates the session from a message that is forwarded to the client.
 func (s *session) trackResponse(b *server, m message) {

@@ -10,23 +10,34 @@ import (
 	"github.com/forestall/forestall/routing/internal/pace"
 )
 
-// loginState follows the login of a PostgreSQL session. Later errors and waits depend on the client's queries.
+// loginState follows the login of a PostgreSQL session. Later waits depend on the client's queries.
 type loginState struct {
 	quiet  time.Time     // since when it waits for the server; zero while it waits for the client
 	waited time.Duration // for the server, before quiet
 	over   bool
 	result outcome
-
-	queried time.Time // when the oldest open query was sent, after the login
 }
 
-func (l *loginState) onClientMessage(m message) {
-	if !l.over && m.kind != 'X' {
+// clockBase turns a reading of the monotonic clock into an integer.
+var clockBase = time.Now()
+
+// trackRequest follows a message of the client. The caller holds s.mu.
+func (s *session) trackRequest(m message) {
+	switch l := &s.opening; {
+	case !l.over && m.kind != 'X':
 		l.turn(true)
+	case m.kind == 'Q', m.kind == 'S':
+		s.server.queried.CompareAndSwap(0, int64(time.Since(clockBase)))
 	}
-	if l.over && l.queried.IsZero() && (m.kind == 'Q' || m.kind == 'S') {
-		l.queried = time.Now()
+}
+
+// statementWait returns how long the oldest open statement of a PostgreSQL session has waited.
+func (l *link) statementWait(now time.Time) (wait time.Duration, open bool) {
+	sent := l.queried.Load()
+	if sent == 0 {
+		return 0, false
 	}
+	return now.Sub(clockBase) - time.Duration(sent), true
 }
 
 // turn ends the current wait, and begins one for the server or the client.
@@ -58,12 +69,7 @@ func isServerFault(body []byte) bool {
 func (s *session) trackLogin(b *server, m message) {
 	switch {
 	case s.opening.over:
-		if m.kind == 'Z' {
-			if b.e.seen.exchanges.Add(1); !s.opening.queried.IsZero() {
-				b.e.seen.addWait(time.Since(s.opening.queried))
-			}
-			s.opening.queried = time.Time{}
-		}
+		b.countStatement(m)
 	case m.kind == 'Z':
 		s.endLogin(b, served)
 	case m.kind == 'E':
@@ -76,6 +82,32 @@ func (s *session) trackLogin(b *server, m message) {
 		s.opening.turn(false)
 	default:
 		s.opening.turn(true)
+	}
+}
+
+var (
+	writeTags = []string{"INSERT ", "UPDATE ", "DELETE ", "MERGE "}
+	// declining lists the SQLSTATEs of a read-only transaction, a full disk, a lack of memory, a system error and an internal error.
+	declining = []string{"25006", "53100", "53200", "58", "XX"}
+)
+
+// countStatement follows a message of the server after the login.
+func (l *link) countStatement(m message) {
+	switch m.kind {
+	case 'C':
+		if slices.ContainsFunc(writeTags, func(tag string) bool { return len(m.body) > len(tag) && string(m.body[:len(tag)]) == tag }) {
+			l.e.seen.writes.Add(1)
+		}
+	case 'E':
+		if code := errorFields(m.body)['C']; slices.ContainsFunc(declining, func(prefix string) bool { return strings.HasPrefix(code, prefix) }) {
+			l.e.seen.declined.Add(1)
+		}
+	case 'Z':
+		l.e.seen.exchanges.Add(1)
+		if wait, open := l.statementWait(time.Now()); open {
+			l.e.seen.addWait(wait)
+		}
+		l.queried.Store(0)
 	}
 }
 

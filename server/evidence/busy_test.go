@@ -27,12 +27,12 @@ func TestUnresponsiveRedisIsBusyUnlessSuspended(t *testing.T) {
 		observed := []forestall.Observed{{Resource: "shop-1", Running: c.running, Data: c.data, At: now}}
 		redis.Tick(redisGroup{members}, now)
 		redis.Report("east-1", now, nil, observed, nil)
-		if got := redis.View(redisGroup{members}, now).Seen["shop-1"].Busy; got != c.want {
+		if got := redis.observeAndView(redisGroup{members}, now).Seen["shop-1"].Busy; got != c.want {
 			t.Errorf("after %d s: busy is %t", c.second, got)
 		}
 		postgres.Tick(pair{members}, now)
 		postgres.Report("east-1", now, nil, observed, nil)
-		if postgres.View(pair{members}, now).Seen["shop-1"].Busy {
+		if postgres.observeAndView(pair{members}, now).Seen["shop-1"].Busy {
 			t.Errorf("after %d s: PostgreSQL is busy", c.second)
 		}
 	}

@@ -22,7 +22,7 @@ type Diversion struct {
 	Utilization float64
 }
 
-// Diversion returns the diversion for a group, as of its latest view.
+// Diversion returns the diversion for a group, as of its last tick.
 func (s *Store) Diversion(id forestall.GroupID) (d Diversion) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -52,7 +52,7 @@ func (s *Store) Diversion(id forestall.GroupID) (d Diversion) {
 }
 
 // UsableFrom reports whether a resource works for the clients on a node, or fails for them, as of its
-// latest view. If neither is true, that is unknown.
+// last tick. If neither is true, that is unknown.
 func (s *Store) UsableFrom(id forestall.ResourceID, node forestall.NodeID) (works, fails bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

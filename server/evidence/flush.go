@@ -142,3 +142,22 @@ func (g *group) caughtUp(standby forestall.Observed) bool {
 		return has.Contains(r.position)
 	})
 }
+
+// awaitedStandbys returns how many members of the synchronous set that the primary r reports are missing. A member
+// counts if it or the primary has just reported its progress, or if it is ready and has not stalled.
+func (s *Store) awaitedStandbys(g *group, r *resource, seen *scheduler.Observation, now time.Time) int {
+	d := r.observed.Data
+	if seen.Running != "yes" || d == nil || d.Waits == nil || now.Sub(s.since) < TTL {
+		return 0
+	}
+	missing := d.Waits.K
+	for _, id := range d.Waits.Members {
+		flush, standby := g.progress[id].Flush, s.resources[id]
+		ready := standby != nil && standby.observed.Ready && now.Sub(standby.observed.At) <= TTL
+		fresh := now.Sub(g.confirmed[id].at) <= TTL || flush.Flushing && now.Sub(flush.At) <= TTL
+		if !flush.Stalled && (ready || fresh) {
+			missing--
+		}
+	}
+	return max(0, missing)
+}

@@ -90,11 +90,11 @@ func TestFlushProgress(t *testing.T) {
 				t.Errorf("got %+v, want %+v", got, c.want)
 			}
 			replays := c.report(4).Data != nil && c.report(4).Data.Replaying
-			if seen := s.View(fleet, at(20)).Seen["shop-2"]; seen.Replaying != replays || seen.Flushing != (name == "replay is blocked" || replays) || seen.Stalled != (name == "link drops packets") {
+			if seen := s.observeAndView(fleet, at(20)).Seen["shop-2"]; seen.Replaying != replays || seen.Flushing != (name == "replay is blocked" || replays) || seen.Stalled != (name == "link drops packets") {
 				t.Errorf("the planner sees %+v", seen)
 			}
 			stopped := c.want.Stalled && name != "cascades" || name == "cannot be queried"
-			if seen := s.View(fleet, at(20)).Seen["shop-2"]; seen.Behind != stopped {
+			if seen := s.observeAndView(fleet, at(20)).Seen["shop-2"]; seen.Behind != stopped {
 				t.Errorf("behind is %t", seen.Behind)
 			}
 		})
@@ -123,7 +123,7 @@ func TestStandbyThatReturnsWithItsOldPositionIsBehind(t *testing.T) {
 		}
 		for n := 42; n <= 50; n++ {
 			report("west-1", "shop-2", n, standby, has)
-			if got := s.View(fleet, at(n)).Seen["shop-2"].Behind; got != behind {
+			if got := s.observeAndView(fleet, at(n)).Seen["shop-2"].Behind; got != behind {
 				t.Fatalf("with the writes until second %d, behind is %t at second %d", has, got, n)
 			}
 		}
@@ -146,7 +146,7 @@ func TestUnreadyStandbyIsCaughtUpIfItLacksOnlyRecentWrites(t *testing.T) {
 			s.Report("east-1", at(n), nil, observed("shop-1", forestall.RoleWriter, n, n), nil)
 		}
 		s.Report("west-1", at(60), nil, observed("shop-2", forestall.RoleStandby, 60, 30-missed), nil)
-		if got := s.View(fleet, at(60)).Seen["shop-2"].CaughtUp; got != want {
+		if got := s.observeAndView(fleet, at(60)).Seen["shop-2"].CaughtUp; got != want {
 			t.Errorf("it missed %d s of writes: caught up: %t", missed, got)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/facts"
 	"github.com/forestall/forestall/server/scheduler"
 )
 
@@ -19,13 +20,15 @@ type group struct {
 	former  map[string]forestall.ResourceID // members that no standby should replicate from, by address
 	shadows []string                        // models with a shadow score gauge
 
-	stamp    Stamp
-	viewedAt time.Time
+	stamp      Stamp
+	observedAt time.Time
+	due        []facts.Certificate
 
 	// probesWork is true once the probes of a member have passed on its own node.
 	probesWork bool
 	lostAt     map[forestall.ResourceID]period // see othersLose
 	overflowAt time.Time                       // see NoteOverflow
+	overload   string                          // see NoteOverload
 
 	utilization   float64 // see NoteLoad
 	utilizationAt time.Time
@@ -39,7 +42,7 @@ type group struct {
 	positions  positions
 }
 
-// Tick updates resource ownership from state, drops deleted resources and scores the
+// Tick updates resource ownership from state, drops deleted resources, and scores and observes the
 // rest. The k-of-m window keeps the last score of each second that had fresh evidence.
 func (s *Store) Tick(state State, now time.Time) {
 	s.mu.Lock()
@@ -53,7 +56,7 @@ func (s *Store) TickGroups(state fsm.State, groups []forestall.GroupID, now time
 	s.tick(state, state.GroupsIn(groups), groups, now)
 }
 
-// View returns a copy of the planner's inputs at now, converted to integers. Resources
+// View returns a copy of the planner's inputs as of each group's last tick, converted to integers. Resources
 // without data have no entry.
 func (s *Store) View(state State, now time.Time) scheduler.View {
 	s.mu.Lock()

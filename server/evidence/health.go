@@ -27,14 +27,19 @@ func (s *Store) observe(g *group, id forestall.ResourceID, r *resource, seen *sc
 	if d := r.observed.Data; d != nil {
 		seen.Unfenceable, seen.Mismatch, seen.OtherCollation = d.Unfenceable, d.Mismatch, d.OtherCollation
 		seen.Unprotected, seen.Overridden, seen.FrozenBy = d.Unprotected, d.Overridden, d.FrozenBy
+		seen.PositionLost = d.Unflushed && !d.Received.Known()
 	}
 	if c := r.observed.Checksums; c != nil && len(c.Failed) > 0 && seen.Mismatch == "" {
 		seen.Mismatch = "it has read a corrupt page"
 	}
 	g.observeReplication(r, seen, now)
 	s.comparePositions(g, id, r, seen, now)
-	if o := &r.observed; o.Running == "unknown" && now.Sub(o.At) <= TTL && len(seen.FailingFrom) == 0 {
-		seen.Inconclusive = "status check on " + string(r.owner) + ": " + o.ReadyWhy
+	seen.Unchecked = r.observed.Running == "unknown" && now.Sub(r.observed.At) <= TTL
+	if seen.Unchecked && len(seen.FailingFrom) == 0 {
+		seen.Inconclusive = "status check on " + string(r.owner) + ": " + r.observed.ReadyWhy
+	}
+	if r.address != "" {
+		seen.Overload, seen.AwaitedStandbys = g.overload, s.awaitedStandbys(g, r, seen, now)
 	}
 	s.classifyProbes(r, seen, now)
 	seen.BlockedFrom, seen.UndecidedOn = s.blockedFrom(r, seen, now), s.undecidedOn(r, seen, now)

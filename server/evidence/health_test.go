@@ -53,6 +53,7 @@ func play(t *testing.T, edit func(*service), fault func(i int) second, visit fun
 	}
 	s := newStore(t)
 	s.Reset()
+	s.Tick(group, statetest.Noon.Add(54*time.Second))
 	active, standby := forestall.EndpointStatus{Resource: "shop-1", Served: 1}, forestall.EndpointStatus{Resource: "shop-2"}
 	for i := -5; i < 60; i++ {
 		now, is := statetest.Noon.Add(time.Minute+time.Duration(i)*time.Second), second{}
@@ -76,10 +77,10 @@ func play(t *testing.T, edit func(*service), fault func(i int) second, visit fun
 		active.Total, active.Failed, active.Advancing = active.Total+is.connected, active.Failed+is.failed, is.advancing
 		standby.Served, standby.Errors = standby.Served+is.standbyServed, standby.Errors+is.standbyErrors
 		standby.Total = standby.Served + standby.Errors
-		s.Tick(group, now)
 		s.Report("n1", now, []forestall.Evidence{result("shop-1", "page", is.own)}, []forestall.Observed{{Resource: "shop-1", Running: "yes", Ready: true, Progress: is.progress, At: now}}, nil)
 		s.Report("n2", now, []forestall.Evidence{remote, result("shop-2", "page", is.standby)}, []forestall.Observed{{Resource: "shop-2", Running: "yes", Ready: true, At: now}},
 			[]forestall.RouterStatus{{Group: "shop", Endpoints: []forestall.EndpointStatus{active, standby}}})
+		s.Tick(group, now)
 		for _, c := range scheduler.Assess(cluster, s.View(group, now), now) {
 			cluster, _, _ = cluster.Apply(cluster.Index()+1, fsm.Entry{At: now, Requests: []fsm.Request{{Actor: fsm.ActorLeader, Commands: []fsm.Command{c}}}})
 		}
@@ -103,7 +104,7 @@ func TestFullStandbyThatItsAgentCanQueryHasNotFailed(t *testing.T) {
 			s.Report("n2", now, []forestall.Evidence{{Resource: "shop-2", Signal: "probe.page", Value: 1, Failure: failure, At: now, TTL: ttl}},
 				[]forestall.Observed{{Resource: "shop-2", Running: "yes", Ready: true, At: now, Data: &forestall.DataState{Role: forestall.RoleStandby}}}, nil)
 		}
-		if seen := s.View(group, now).Seen["shop-2"]; seen.Serving != alive || len(seen.FailingFrom) == 0 {
+		if seen := s.observeAndView(group, now).Seen["shop-2"]; seen.Serving != alive || len(seen.FailingFrom) == 0 {
 			t.Errorf("%s: signs of life: %t; probes fail from %v", failure, seen.Serving, seen.FailingFrom)
 		}
 	}
@@ -192,7 +193,7 @@ func TestScoreOfAnOverloadIsNoPredictionUnlessAnotherRiskRemains(t *testing.T) {
 			}
 			report(s, "east-1", at(i), found...)
 			s.Tick(shop, at(i))
-			if got := s.View(shop, at(i)).Scores["shop-1"]; got.Slow != (!leaks && i < 63) {
+			if got := s.observeAndView(shop, at(i)).Scores["shop-1"]; got.Slow != (!leaks && i < 63) {
 				t.Fatalf("leak %t, after %d s: %+v", leaks, i, got)
 			}
 		}
@@ -207,7 +208,7 @@ func TestClosedPortIsProofOnceTheAgentIsSilent(t *testing.T) {
 		e := probe(at(i), 1)
 		e.Failure, e.PassedBefore = forestall.ProbeRefused, true
 		report(s, "west-1", at(i), e)
-		if seen := s.View(shop, at(i)).Seen["shop-1"]; seen.ErrorsSince.IsZero() != (i < 3) {
+		if seen := s.observeAndView(shop, at(i)).Seen["shop-1"]; seen.ErrorsSince.IsZero() != (i < 3) {
 			t.Errorf("after %d s: errors since %s", i, seen.ErrorsSince)
 		}
 	}

@@ -28,7 +28,7 @@ func TestReusedScoresEqualComputedScores(t *testing.T) {
 			report(s, "east-1", now, items...)
 			s.Tick(shop, now)
 		}
-		if diff := cmp.Diff(computed.View(shop, now), cached.View(shop, now)); diff != "" {
+		if diff := cmp.Diff(computed.observeAndView(shop, now), cached.observeAndView(shop, now)); diff != "" {
 			t.Fatalf("second %d: %s", second, diff)
 		}
 		idle += min(1, cached.resources["shop-1"].idle.items)

@@ -106,7 +106,8 @@ func (r *resource) linkLoss(seen *scheduler.Observation, now time.Time) float64 
 	lossy := now.Sub(l.lossyAt) <= TTL
 	// A firewall may limit only new connections, which a pool does not need.
 	pooled := now.Sub(r.clients.exchangedAt) <= reportTimeout && r.clients.requests.Unharmed()
-	if failing == 0 && !lossy || pooled || now.Sub(l.slowAt) < clientMemory {
+	responds := seen.Failure == forestall.ProbeWrongResponse // which no link causes
+	if failing == 0 && !lossy || pooled || responds || now.Sub(l.slowAt) < clientMemory {
 		return 0
 	}
 	if r.leaderRefused(now) {

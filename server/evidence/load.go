@@ -169,6 +169,15 @@ func (s *Store) NoteLoad(id forestall.GroupID, instances []demand.Instance, p de
 	}
 }
 
+// NoteOverload records how the demand exceeds a group's capacity. description is empty if it does not.
+func (s *Store) NoteOverload(id forestall.GroupID, description string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if g := s.groups[id]; g != nil {
+		g.overload = description
+	}
+}
+
 // NoteOverflow records that a group needs more than its active instances. If begin is true, a standby that
 // may stand in gets a share of the requests. Otherwise it only keeps the share that it has. Clients would miss
 // files that only one member has, so all must have none, unless scratch is true.

@@ -59,7 +59,7 @@ func TestFirewalledProbingNodeCannotFailResourceThatLeaderReaches(t *testing.T) 
 				s.Dialed(id, works || i < 4, at(i).Add(time.Millisecond))
 			}
 		}
-		if seen := s.View(service, at(15)).Seen["shop-1"]; (len(seen.FailingFrom) == 0) != works {
+		if seen := s.observeAndView(service, at(15)).Seen["shop-1"]; (len(seen.FailingFrom) == 0) != works {
 			t.Errorf("the service works: %v; failing from %v", works, seen.FailingFrom)
 		}
 	}
@@ -87,9 +87,9 @@ func TestLossOfTheOnlyNodeThatReachesAnEndpointIsNoFailure(t *testing.T) {
 			}
 			report(s, "east-2", at(i), verdict)
 			report(s, "west-1", at(i), verdict)
-			s.View(endpoint, at(i))
+			s.observeAndView(endpoint, at(i))
 		}
-		if seen := s.View(endpoint, at(23)).Seen["shop-1"]; (len(seen.FailingFrom) == 0) != firewalled {
+		if seen := s.observeAndView(endpoint, at(23)).Seen["shop-1"]; (len(seen.FailingFrom) == 0) != firewalled {
 			t.Errorf("the other nodes are firewalled: %v; failing from %v", firewalled, seen.FailingFrom)
 		}
 	}

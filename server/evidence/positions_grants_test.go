@@ -49,7 +49,7 @@ func TestPositionsFromPeerGrants(t *testing.T) {
 		}, true},
 	} {
 		p := newAsyncPair(t)
-		if c.play(p); p.leader.View(p, at(p.second)).Seen["shop-2"].Behind != c.behind {
+		if c.play(p); p.leader.observeAndView(p, at(p.second)).Seen["shop-2"].Behind != c.behind {
 			t.Errorf("%s: behind is %t", name, !c.behind)
 		}
 	}

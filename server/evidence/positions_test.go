@@ -106,7 +106,7 @@ func (p *asyncPair) run(seconds int, faults pairFault) *asyncPair {
 		if faults&standbySilent == 0 {
 			report(p.resources[1], p.has)
 		}
-		p.leader.View(p, now)
+		p.leader.observeAndView(p, now)
 		if positions, due := p.leader.PositionsToStore(p.resources[1], false, now); due && !p.legacy {
 			p.resources[1].Positions, p.writes = positions, p.writes+1
 		}
@@ -146,7 +146,7 @@ func TestComparisonOfPositionsSurvivesLeaderChangeAndFencing(t *testing.T) {
 				case "fencing":
 					p.resources[0].Role = forestall.RoleNone
 				}
-				if seen := p.run(5, primaryLost).leader.View(p, at(p.second)).Seen["shop-2"]; seen.Behind != c.behind || seen.RolledBack != c.rolledBack {
+				if seen := p.run(5, primaryLost).leader.observeAndView(p, at(p.second)).Seen["shop-2"]; seen.Behind != c.behind || seen.RolledBack != c.rolledBack {
 					t.Errorf("after %s: behind %t, rolled back %t", event, seen.Behind, seen.RolledBack)
 				}
 			}
@@ -180,7 +180,7 @@ func TestUnknownLagExceedsLimit(t *testing.T) {
 		p.maxLag = 1 << 20
 		c.play(p)
 		for _, leader := range []string{"this", "the next"} {
-			if behind := p.run(5, primaryLost).leader.View(p, at(p.second)).Seen["shop-2"].Behind; behind != c.unknown {
+			if behind := p.run(5, primaryLost).leader.observeAndView(p, at(p.second)).Seen["shop-2"].Behind; behind != c.unknown {
 				t.Errorf("%s: behind is %t for %s leader", name, behind, leader)
 			}
 			p.elect()
@@ -199,7 +199,7 @@ func TestNewLeaderWithoutStoredPositionsKeepsFailoverBlocked(t *testing.T) {
 	p.legacy, p.resources[1].Positions = true, forestall.StandbyPositions{}
 	p.run(40, standbyStalled)
 	p.resources[0].Health, p.resources[0].HealthSince = forestall.HealthFailed, at(p.second)
-	if !p.elect().run(5, primaryLost).leader.View(p, at(p.second)).Seen["shop-2"].Behind {
+	if !p.elect().run(5, primaryLost).leader.observeAndView(p, at(p.second)).Seen["shop-2"].Behind {
 		t.Error("the standby counts as current")
 	}
 }
@@ -228,9 +228,9 @@ func TestAnotherAgentVouchesForRestartedOne(t *testing.T) {
 			if now := at(p.second); second >= c.after {
 				p.leader.Report(other.Node, now, nil, []forestall.Observed{{Resource: other.ID, At: now, Running: "yes", GrantsKnownFor: p.knownSince(c.started)}}, nil)
 			}
-			behind = p.run(1, primaryLost).leader.View(p, at(p.second)).Seen["shop-2"].Behind
+			behind = p.run(1, primaryLost).leader.observeAndView(p, at(p.second)).Seen["shop-2"].Behind
 		}
-		if next := p.elect().run(5, primaryLost).leader.View(p, at(p.second)).Seen["shop-2"].Behind; behind != c.unknown || next != c.unknown {
+		if next := p.elect().run(5, primaryLost).leader.observeAndView(p, at(p.second)).Seen["shop-2"].Behind; behind != c.unknown || next != c.unknown {
 			t.Errorf("%s: behind is %t, and %t for the next leader", name, behind, next)
 		}
 	}

@@ -72,7 +72,7 @@ func TestPrimaryReachabilityFromMultipleObservers(t *testing.T) {
 			for id := range s.Dials(now) {
 				s.Dialed(id, slices.Contains(facts, "+leader"), now)
 			}
-			seen := s.View(db, now).Seen["shop-1"]
+			seen := s.observeAndView(db, now).Seen["shop-1"]
 			if got = fmt.Sprint(seen.FailingFrom, seen.Confirmed); seen.Unreachable {
 				got += " unreachable"
 			}
@@ -112,7 +112,7 @@ func checkRecoveryIsNoIsolation(t *testing.T, commits bool) {
 		for id := range s.Dials(now) {
 			s.Dialed(id, true, now)
 		}
-		if seen := s.View(db, now).Seen["shop-1"]; seen.Isolated {
+		if seen := s.observeAndView(db, now).Seen["shop-1"]; seen.Isolated {
 			t.Fatalf("after %d s: %+v", i, seen)
 		}
 	}
@@ -125,7 +125,7 @@ func TestAgentRestartDoesNotConfirmProbeThatNeverPassed(t *testing.T) {
 			report(s, "east-1", at(i), probe(at(i), 0))
 		}
 		report(s, "west-1", at(i), probe(at(i), 1))
-		if seen := s.View(shop, at(i)).Seen["shop-1"]; seen.Confirmed != nil {
+		if seen := s.observeAndView(shop, at(i)).Seen["shop-1"]; seen.Confirmed != nil {
 			t.Fatalf("after %d s: %+v", i, seen)
 		}
 	}
@@ -160,7 +160,7 @@ func TestStandbyBehindFirewallIsBlocked(t *testing.T) {
 				}
 				s.Report(forestall.NodeID(f[1:]), at(i), []forestall.Evidence{e}, nil, nil)
 			}
-			got = fmt.Sprint(s.View(db, at(i)).Seen["shop-1"].BlockedFrom)
+			got = fmt.Sprint(s.observeAndView(db, at(i)).Seen["shop-1"].BlockedFrom)
 		}
 		if got != c.want {
 			t.Errorf("%s: blocked from %s, want %s", name, got, c.want)
@@ -186,7 +186,7 @@ func TestFirewalledNodeDoesNotFailStandbyWithoutPrimary(t *testing.T) {
 			s.Report(node, at(i), []forestall.Evidence{e}, observed[node], nil)
 		}
 	}
-	seen := s.View(db, at(9)).Seen["shop-1"]
+	seen := s.observeAndView(db, at(9)).Seen["shop-1"]
 	if c := facts.ConditionOf(&db.resources[0], true, &seen, at(9)); c.Reach != facts.PartlyReachable {
 		t.Errorf("reach %v, so a failover would be blocked: %+v", c.Reach, seen)
 	}

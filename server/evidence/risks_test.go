@@ -46,7 +46,7 @@ func TestScoreFlagsWorkloadApproachingItsLimit(t *testing.T) {
 		e.Signal, e.Unit, e.Cause, e.Measure, e.Limit = c.signal, c.unit, c.cause, 60, 100
 		report(s, "east-1", noon, e)
 		s.Tick(shop, noon)
-		if got := s.View(shop, noon).Scores["shop-1"]; got.WorkloadLimit != c.want || got.Permille == 0 {
+		if got := s.observeAndView(shop, noon).Scores["shop-1"]; got.WorkloadLimit != c.want || got.Permille == 0 {
 			t.Errorf("%s: %+v", c.signal, got)
 		}
 	}

@@ -170,6 +170,9 @@ func (s *Store) tick(state State, existing iter.Seq[forestall.Group], known []fo
 		}
 		c.observe(l, now)
 	}
+	for id := range groups {
+		s.observeGroup(id, now)
+	}
 	s.publish(maps.Keys(groups), worst, shadow)
 }
 

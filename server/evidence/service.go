@@ -43,7 +43,7 @@ func (m *measurement) afterRestart() (kept measurement) {
 	return kept
 }
 
-// measure adds the time since the last view to the account of r. Routers see what clients get. Probes stand in
+// measure adds the time since the last tick to the account of r. Routers see what clients get. Probes stand in
 // while no request completes, and for the statements of a database session.
 func (s *Store) measure(id forestall.ResourceID, r *resource, seen *scheduler.Observation, now time.Time) {
 	m, c := &r.service, &r.clients
@@ -142,7 +142,7 @@ func (s *Store) observeService(g *group, id forestall.ResourceID, r *resource, s
 	s.measure(id, r, seen, now)
 	m, c := &r.service, &r.clients
 	seen.Transfers = c.transfers(now) && c.lostAt.After(c.respondedAt)
-	seen.Rejecting = now.Sub(c.unfamiliarAt) <= TTL
+	seen.Rejecting, seen.DeclinesWrites = now.Sub(c.unfamiliarAt) <= TTL, c.statements.mostlyDeclined(now)
 	seen.ClientsServed = len(seen.FailingFrom) > 0 || seen.Unreachable || !m.Since.IsZero()
 	seen.ClientsServed = seen.ClientsServed && now.Sub(c.respondedAt) <= reportTimeout && now.Sub(c.lostAt) > TTL
 	if m.Since.IsZero() {

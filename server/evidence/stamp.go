@@ -13,7 +13,7 @@ import (
 // passage of time alone can change a conclusion, as when a probe fails or a report is late.
 type Stamp uint64
 
-// stampedView is the part of a resource's view that a Stamp stands for.
+// stampedView is a resource's latest observation, and the rest of what a Stamp stands for.
 type stampedView struct {
 	seen     scheduler.Observation
 	config   *forestall.ConfigState
@@ -31,29 +31,26 @@ func (s *Store) restamp(g *group, r *resource, seen *scheduler.Observation, now 
 	uncritical := func(t time.Time) bool { return now.Sub(t) <= TTL-time.Second || now.Sub(t) > dropAfter }
 	timeless = len(seen.FailingFrom) == 0 && seen.Service.Since.IsZero() && seen.Running != "unknown" && !s.node(r.owner).notReporting(now) &&
 		now.Sub(r.elevatedAt) > dropAfter && (seen.Ready || now.Sub(seen.ReadyAt) > dropAfter) && uncritical(score.At) && uncritical(flush.At) && !flush.Stalled
-	next := &s.scratch
-	*next = stampedView{*seen, r.observed.Config, permille(score.Percent), score.Cause, flush, r.observed.Epoch}
-	next.seen.At, next.seen.ReadyAt, next.flush.At, next.seen.Probed, next.seen.Passed = time.Time{}, time.Time{}, time.Time{}, 0, 0
+	last := &r.stamped
+	s.scratch = stampedView{*seen, r.observed.Config, permille(score.Percent), score.Cause, flush, r.observed.Epoch}
+	last.seen.At, last.seen.ReadyAt, last.flush.At, last.seen.Probed, last.seen.Passed = seen.At, seen.ReadyAt, flush.At, seen.Probed, seen.Passed
 	if seen.Ready { // it includes the latency of the check
-		next.seen.Why = ""
+		last.seen.Why = seen.Why
 	}
-	if changed = !reflect.DeepEqual(next, &r.stamped); changed {
-		r.stamped = *next
+	if changed = !reflect.DeepEqual(&s.scratch, last); changed {
+		*last = s.scratch
 	}
 	return changed, timeless
 }
 
-// Stamp returns the stamp of a group's latest view. It takes a new view if that one is older than
-// the interval at which a quiet group is scored.
+// Stamp returns the stamp of a group's latest observation, or 0 if that is older than the interval at which a quiet
+// group is scored.
 func (s *Store) Stamp(id forestall.GroupID, now time.Time) Stamp {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	g := s.groups[id]
-	if g == nil {
+	if g == nil || s.present(now).Sub(g.observedAt).Abs() > reportTimeout {
 		return 0
-	}
-	if s.present(now).Sub(g.viewedAt).Abs() > reportTimeout {
-		s.viewGroup(&scheduler.View{}, id, now)
 	}
 	return g.stamp
 }
@@ -73,6 +70,7 @@ func (s *Store) Confirm(id forestall.GroupID, seen map[forestall.ResourceID]sche
 			return 0
 		}
 	}
+	s.observeGroup(id, now)
 	s.viewGroup(&scheduler.View{Seen: seen}, id, now)
 	return g.stamp
 }

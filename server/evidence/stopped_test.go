@@ -51,7 +51,7 @@ func TestProbeFailuresFromBeforeRejoinAreDiscarded(t *testing.T) {
 	} {
 		report(s, "west-1", at(3), step.reported...)
 		s.Tick(rejoined, at(3))
-		seen := s.View(rejoined, at(3)).Seen["shop-1"]
+		seen := s.observeAndView(rejoined, at(3)).Seen["shop-1"]
 		if !slices.Equal(seen.FailingFrom, step.want) || seen.FailingSince.IsZero() != (step.want == nil) {
 			t.Errorf("%s: failing from %v since %v, want %v", step.name, seen.FailingFrom, seen.FailingSince, step.want)
 		}

@@ -152,8 +152,8 @@ type resource struct {
 	ownRate      ownRate
 	loadedAt     time.Time // its load was last high enough to explain slow probes
 	service      measurement
-	diverted     bool // as of the last view: routers should send its new requests elsewhere
-	works        bool // as of the last view: it could take requests
+	diverted     bool // as of the last tick: routers should send its new requests elsewhere
+	works        bool // as of the last tick: it could take requests
 	failingSince time.Time
 	report       consolidate.Report
 	shown        forestall.FailureScore // the last score that had fresh evidence, for display

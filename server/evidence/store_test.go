@@ -100,7 +100,7 @@ func TestViewConvertsScoresToIntegers(t *testing.T) {
 		report(s, "east-1", at(i), leak(at(i), p))
 		s.Tick(shop, at(i))
 	}
-	got := s.View(shop, at(2)).Scores["shop-1"]
+	got := s.observeAndView(shop, at(2)).Scores["shop-1"]
 	if got.Permille != 850 || !slices.Equal(got.Recent, []int{850, 600, 200}) || got.Cause != forestall.CauseHost || got.LowerMS != 10000 || got.MedianMS != 12000 ||
 		got.Signals != 1 || got.Hard || !got.At.Equal(at(2)) || got.Model != "baseline/1" || got.Confident != 1000 || got.Why != "memory data 93 MiB of 128 MiB" {
 		t.Errorf("score %+v", got)
@@ -143,7 +143,7 @@ func TestInvalidEvidenceIsRejectedWithReason(t *testing.T) {
 			s.Tick(shop, noon)
 			report(s, c.from, noon, c.e)
 			s.Tick(shop, noon)
-			if len(s.Evidence("shop-1")) != 0 || s.View(shop, noon).Scores["shop-1"].Permille != 0 {
+			if len(s.Evidence("shop-1")) != 0 || s.observeAndView(shop, noon).Scores["shop-1"].Permille != 0 {
 				t.Error("the evidence was accepted")
 			}
 			if n := counted(t, reg, "forestall_evidence_refused_total", c.class); n != 1 {
@@ -161,7 +161,7 @@ func TestProbeResultsAreTrackedPerNode(t *testing.T) {
 	report(s, "east-1", at(0), probe(at(0), 1))
 	report(s, "west-1", at(1), probe(at(1), 1))
 	report(s, "east-2", at(1), probe(at(1), 0))
-	got := s.View(shop, at(1)).Seen["shop-1"]
+	got := s.observeAndView(shop, at(1)).Seen["shop-1"]
 	if !slices.Equal(got.FailingFrom, []forestall.NodeID{"east-1", "west-1"}) || !slices.Equal(got.PassingFrom, []forestall.NodeID{"east-2"}) {
 		t.Errorf("failing from %v, passing from %v", got.FailingFrom, got.PassingFrom)
 	}
@@ -170,7 +170,7 @@ func TestProbeResultsAreTrackedPerNode(t *testing.T) {
 	}
 	report(s, "east-1", at(2), probe(at(2), 0))
 	report(s, "west-1", at(2), probe(at(2), 0))
-	if got := s.View(shop, at(2)).Seen["shop-1"]; !got.FailingSince.IsZero() || len(got.FailingFrom) != 0 {
+	if got := s.observeAndView(shop, at(2)).Seen["shop-1"]; !got.FailingSince.IsZero() || len(got.FailingFrom) != 0 {
 		t.Errorf("after recovery: %+v", got)
 	}
 }
@@ -190,7 +190,7 @@ func TestPassingProbeOfLostHostExpires(t *testing.T) {
 			report(s, "east-1", at(0), probe(at(0), 0))
 			report(s, "west-1", at(0), probe(at(0), 0))
 			report(s, "east-2", at(0), probe(at(0), 0))
-			if got := s.View(shop, at(0)).Seen["shop-1"].PassingFrom; len(got) != 3 {
+			if got := s.observeAndView(shop, at(0)).Seen["shop-1"].PassingFrom; len(got) != 3 {
 				t.Fatalf("passing from %v", got)
 			}
 			var passing []int
@@ -202,7 +202,7 @@ func TestPassingProbeOfLostHostExpires(t *testing.T) {
 					report(s, "west-1", at(i), probe(at(i), 1))
 					report(s, "east-2", at(i), probe(at(i), 1))
 				}
-				got := s.View(shop, at(i)).Seen["shop-1"]
+				got := s.observeAndView(shop, at(i)).Seen["shop-1"]
 				if slices.Contains(got.PassingFrom, "east-1") {
 					passing = append(passing, i)
 				}
@@ -215,7 +215,7 @@ func TestPassingProbeOfLostHostExpires(t *testing.T) {
 			}
 			s.Connected("east-1", true, at(5)) // the host reconnects
 			report(s, "east-1", at(5), probe(at(5), 0))
-			if got := s.View(shop, at(5)).Seen["shop-1"].PassingFrom; !slices.Equal(got, []forestall.NodeID{"east-1"}) {
+			if got := s.observeAndView(shop, at(5)).Seen["shop-1"].PassingFrom; !slices.Equal(got, []forestall.NodeID{"east-1"}) {
 				t.Errorf("after reconnecting, probes pass from %v", got)
 			}
 		})
@@ -227,7 +227,7 @@ func TestViewReflectsAgentTestCommits(t *testing.T) {
 	s.Connected("east-1", true, noon)
 	observe := func(after int, running string, commits bool) bool {
 		s.Report("east-1", at(after), nil, []forestall.Observed{{Resource: "shop-1", Running: running, Commits: commits, At: at(after)}}, nil)
-		return s.View(shop, at(after)).Seen["shop-1"].Commits
+		return s.observeAndView(shop, at(after)).Seen["shop-1"].Commits
 	}
 	for _, c := range []struct {
 		after         int
@@ -247,11 +247,11 @@ func TestViewReflectsAgentTestCommits(t *testing.T) {
 			t.Errorf("after %d s: %t", c.after, got)
 		}
 	}
-	if s.View(shop, at(10)).Seen["shop-1"].Commits {
+	if s.observeAndView(shop, at(10)).Seen["shop-1"].Commits {
 		t.Error("Commits is true although its agent stopped reporting")
 	}
 	s.Connected("east-1", false, at(8))
-	if s.View(shop, at(8)).Seen["shop-1"].Commits {
+	if s.observeAndView(shop, at(8)).Seen["shop-1"].Commits {
 		t.Error("its agent's stream ended")
 	}
 }
@@ -261,7 +261,7 @@ func TestFailingProbeOfDisconnectedNodeIsIgnored(t *testing.T) {
 	report(s, "west-1", at(0), probe(at(0), 1))
 	s.Connected("west-1", false, at(1))
 	report(s, "east-2", at(1), probe(at(1), 1))
-	if got := s.View(shop, at(2)).Seen["shop-1"].FailingFrom; !slices.Equal(got, []forestall.NodeID{"east-2"}) {
+	if got := s.observeAndView(shop, at(2)).Seen["shop-1"].FailingFrom; !slices.Equal(got, []forestall.NodeID{"east-2"}) {
 		t.Errorf("failing from %v, want only the connected node", got)
 	}
 }
@@ -280,7 +280,7 @@ func TestProbeResultsAreCountedOnceAfterReadiness(t *testing.T) {
 	probe("east-1", 3, 1)
 	at := noon.Add(3 * time.Second)
 	s.Report("east-1", at, []forestall.Evidence{{Resource: "shop-2", Signal: "probe.work.forecast", Value: 1, At: at, TTL: ttl}}, nil, nil)
-	if seen := s.View(shop, at).Seen["shop-2"]; seen.Probed != 3 || seen.Passed != 2 {
+	if seen := s.observeAndView(shop, at).Seen["shop-2"]; seen.Probed != 3 || seen.Passed != 2 {
 		t.Errorf("%d of %d", seen.Passed, seen.Probed)
 	}
 }
@@ -292,7 +292,7 @@ func TestExpiredEvidenceDoesNotAffectScore(t *testing.T) {
 	for i := 1; i <= 9; i++ {
 		s.Tick(shop, at(i))
 	}
-	v := s.View(shop, at(9)).Scores["shop-1"]
+	v := s.observeAndView(shop, at(9)).Scores["shop-1"]
 	if v.Permille != 0 || len(v.Recent) != 0 || !v.At.Equal(at(0)) {
 		t.Errorf("nine seconds of silence later: %+v", v)
 	}
@@ -300,7 +300,7 @@ func TestExpiredEvidenceDoesNotAffectScore(t *testing.T) {
 	long.TTL = forestall.Duration(time.Hour)
 	report(s, "east-1", at(10), long)
 	s.Tick(shop, at(16))
-	if v := s.View(shop, at(16)).Scores["shop-1"]; v.Permille != 0 {
+	if v := s.observeAndView(shop, at(16)).Scores["shop-1"]; v.Permille != 0 {
 		t.Errorf("the agent's TTL was not capped: %+v", v)
 	}
 }
@@ -312,12 +312,12 @@ func TestSymptomOnAllInstancesHasCauseWorkload(t *testing.T) {
 	s := newStore(t)
 	report(s, "east-1", noon, slow("shop-1"))
 	s.Tick(shop, noon)
-	if c := s.View(shop, noon).Scores["shop-1"].Cause; c != forestall.CauseHost {
+	if c := s.observeAndView(shop, noon).Scores["shop-1"].Cause; c != forestall.CauseHost {
 		t.Errorf("one slow instance: cause %q", c)
 	}
 	report(s, "east-2", noon, slow("shop-3"))
 	s.Tick(shop, noon.Add(time.Second))
-	if c := s.View(shop, noon).Scores["shop-1"].Cause; c != forestall.CauseWorkload {
+	if c := s.observeAndView(shop, noon).Scores["shop-1"].Cause; c != forestall.CauseWorkload {
 		t.Errorf("all instances slow: cause %q", c)
 	}
 }
@@ -335,10 +335,10 @@ func TestObservedReturnsLatestValidReportFromOwner(t *testing.T) {
 	if o, ok := s.Observed("shop-1"); !ok || o.Running != "yes" {
 		t.Errorf("observed %+v", o)
 	}
-	if got := s.View(shop, at(3)).Seen["shop-1"]; got.Running != "yes" || !got.Ready || !got.ReadyAt.Equal(at(1)) {
+	if got := s.observeAndView(shop, at(3)).Seen["shop-1"]; got.Running != "yes" || !got.Ready || !got.ReadyAt.Equal(at(1)) {
 		t.Errorf("seen %+v", got)
 	}
-	if got := s.View(shop, at(20)).Seen["shop-1"]; got.Running != "unknown" || got.Ready || !got.ReadyAt.Equal(at(1)) {
+	if got := s.observeAndView(shop, at(20)).Seen["shop-1"]; got.Running != "unknown" || got.Ready || !got.ReadyAt.Equal(at(1)) {
 		t.Errorf("seen long after: %+v", got)
 	}
 }
@@ -401,7 +401,7 @@ func TestEvidenceAndRecentScoresAreBounded(t *testing.T) {
 		report(s, "east-1", at(i), leak(at(i), 0.5))
 		s.Tick(shop, at(i))
 	}
-	if n := len(s.View(shop, at(99)).Scores["shop-1"].Recent); n != MaxRecent {
+	if n := len(s.observeAndView(shop, at(99)).Scores["shop-1"].Recent); n != MaxRecent {
 		t.Errorf("%d recent scores", n)
 	}
 }
@@ -413,7 +413,7 @@ func TestHardFaultReplacesScoreOfSameSecond(t *testing.T) {
 	now := at(0).Add(200 * time.Millisecond)
 	report(s, "east-1", now, forestall.Evidence{Resource: "shop-1", Signal: "process.gone", Value: 1, Hard: true, Reason: "all 3 processes are gone", At: now, TTL: ttl})
 	s.Tick(shop, now)
-	if v := s.View(shop, now).Scores["shop-1"]; !slices.Equal(v.Recent, []int{1000}) || !v.Hard || v.Permille != 1000 {
+	if v := s.observeAndView(shop, now).Scores["shop-1"]; !slices.Equal(v.Recent, []int{1000}) || !v.Hard || v.Permille != 1000 {
 		t.Errorf("score %+v", v)
 	}
 }
@@ -426,7 +426,7 @@ func TestOneScoreIsKeptPerSecond(t *testing.T) {
 		report(s, "east-1", now, leak(now, 0.5))
 		s.Tick(shop, now)
 	}
-	if got := s.View(shop, at(3)).Scores["shop-1"].Recent; len(got) != 3 {
+	if got := s.observeAndView(shop, at(3)).Scores["shop-1"].Recent; len(got) != 3 {
 		t.Errorf("in three seconds %d scores count: %v", len(got), got)
 	}
 }
@@ -443,7 +443,7 @@ func TestResetClearsStore(t *testing.T) {
 	s.Tick(shop, noon)
 	s.Reset()
 	s.Tick(shop, at(5))
-	v := s.View(shop, at(5))
+	v := s.observeAndView(shop, at(5))
 	if len(v.Scores)+len(v.Seen)+len(v.Nodes)+len(v.Activation) != 0 || len(s.Routers("shop")) != 0 || !v.Since.Equal(at(5)) {
 		t.Errorf("after Reset: %+v", v)
 	}
@@ -458,7 +458,7 @@ func TestNodeLivenessCombinesGossipAndStream(t *testing.T) {
 		t.Errorf("node %+v", got)
 	}
 	s.Report("east-1", at(9), nil, nil, nil)
-	if v := s.View(shop, at(9)); !v.Nodes["east-1"].Alive || !v.Nodes["east-1"].Connected || len(v.Nodes) != 1 {
+	if v := s.observeAndView(shop, at(9)); !v.Nodes["east-1"].Alive || !v.Nodes["east-1"].Connected || len(v.Nodes) != 1 {
 		t.Errorf("nodes %+v", v.Nodes)
 	}
 }
@@ -467,10 +467,10 @@ func TestAgentWithoutGossipIsAliveWhileReporting(t *testing.T) {
 	s := newStore(t)
 	s.Connected("east-1", true, at(1))
 	s.Report("east-1", at(1), nil, nil, nil)
-	if n := s.View(shop, at(2)).Nodes["east-1"]; !n.Alive || !n.Connected {
+	if n := s.observeAndView(shop, at(2)).Nodes["east-1"]; !n.Alive || !n.Connected {
 		t.Errorf("nothing could ever be placed on it: %+v", n)
 	}
-	if n := s.View(shop, at(20)).Nodes["east-1"]; n.Alive || n.Connected {
+	if n := s.observeAndView(shop, at(20)).Nodes["east-1"]; n.Alive || n.Connected {
 		t.Errorf("silent, and still taken for alive: %+v", n)
 	}
 }
@@ -492,7 +492,7 @@ func TestFrozenAgentIsDisconnectedAndItsScoreStale(t *testing.T) {
 		connected bool
 	}{{5, true}, {6, false}, {19, false}} {
 		n, _ := s.Node("east-1", at(tt.after))
-		if n.Connected != tt.connected || s.View(shop, at(tt.after)).Nodes["east-1"].Connected != tt.connected || !tt.connected && !n.Since.Equal(noon) {
+		if n.Connected != tt.connected || s.observeAndView(shop, at(tt.after)).Nodes["east-1"].Connected != tt.connected || !tt.connected && !n.Since.Equal(noon) {
 			t.Errorf("after %d s it is seen as %+v", tt.after, n)
 		}
 		if sc, ok := s.Score("shop-1", at(tt.after)); !ok || sc.Stale == tt.connected || sc.Age.D() != at(tt.after).Sub(noon) {
@@ -541,7 +541,7 @@ func TestConcurrentReports(t *testing.T) {
 			for i := range 200 {
 				report(s, n, at(i), leak(at(i), 0.5), probe(at(i), 0))
 				s.Tick(shop, at(i))
-				s.View(shop, at(i))
+				s.observeAndView(shop, at(i))
 				s.Evidence("shop-1")
 			}
 		})
@@ -561,7 +561,7 @@ func TestRestartDiscardsEarlierEvidence(t *testing.T) {
 	report(s, "east-1", at(3), leak(at(1), 0.99)) // delayed from before the restart
 	s.Report("east-1", at(3), nil, []forestall.Observed{{Resource: "shop-1", Running: "no", At: at(1)}}, nil)
 	s.Tick(shop, at(3))
-	v := s.View(shop, at(3))
+	v := s.observeAndView(shop, at(3))
 	if sc := v.Scores["shop-1"]; sc.Permille != 0 || len(sc.Recent) > 1 {
 		t.Errorf("scored %d permille, %v, from evidence before the restart", sc.Permille, sc.Recent)
 	}
@@ -570,7 +570,7 @@ func TestRestartDiscardsEarlierEvidence(t *testing.T) {
 	}
 	report(s, "east-1", at(4), leak(at(4), 0.99))
 	s.Tick(shop, at(4))
-	if sc := s.View(shop, at(4)).Scores["shop-1"]; sc.Permille < 500 {
+	if sc := s.observeAndView(shop, at(4)).Scores["shop-1"]; sc.Permille < 500 {
 		t.Errorf("scored %d permille from evidence after the restart", sc.Permille)
 	}
 }
@@ -587,11 +587,11 @@ func TestProbeSentBeforeRestartIsIgnored(t *testing.T) {
 		report(s, n, at(3), timedOut(3)) // these probes were sent to the previous process
 	}
 	s.Tick(shop, at(3))
-	if v := s.View(shop, at(3)); v.Scores["shop-1"].Permille != 0 || len(v.Seen["shop-1"].FailingFrom) != 0 {
+	if v := s.observeAndView(shop, at(3)); v.Scores["shop-1"].Permille != 0 || len(v.Seen["shop-1"].FailingFrom) != 0 {
 		t.Errorf("scored %d permille, failing from %v, from probes sent before the restart", v.Scores["shop-1"].Permille, v.Seen["shop-1"].FailingFrom)
 	}
 	report(s, "west-1", at(4), timedOut(4))
-	if got := s.View(shop, at(4)).Seen["shop-1"].FailingFrom; !slices.Equal(got, []forestall.NodeID{"west-1"}) {
+	if got := s.observeAndView(shop, at(4)).Seen["shop-1"].FailingFrom; !slices.Equal(got, []forestall.NodeID{"west-1"}) {
 		t.Errorf("failing from %v, want the probe sent after the restart", got)
 	}
 }
@@ -606,17 +606,17 @@ func TestExternalRestartDiscardsEarlierEvidence(t *testing.T) {
 	s.Tick(shop, at(1))
 	report(s, "west-1", at(2), exited(2, 0)) // rejected, because other nodes may only report probes
 	s.Tick(shop, at(2))
-	if sc := s.View(shop, at(2)).Scores["shop-1"]; sc.Permille != 1000 {
+	if sc := s.observeAndView(shop, at(2)).Scores["shop-1"]; sc.Permille != 1000 {
 		t.Errorf("scored %d permille while it is gone", sc.Permille)
 	}
 	report(s, "east-1", at(3), exited(3, 0))
 	s.Tick(shop, at(3))
-	if v := s.View(shop, at(3)); v.Scores["shop-1"].Permille != 0 || len(v.Scores["shop-1"].Recent) != 1 || len(v.Seen["shop-1"].FailingFrom) != 0 {
+	if v := s.observeAndView(shop, at(3)); v.Scores["shop-1"].Permille != 0 || len(v.Scores["shop-1"].Recent) != 1 || len(v.Seen["shop-1"].FailingFrom) != 0 {
 		t.Errorf("scored %v, failing from %v, from evidence before the restart", v.Scores["shop-1"].Recent, v.Seen["shop-1"].FailingFrom)
 	}
 	report(s, "east-1", at(4), leak(at(4), 0.99), exited(4, 1)) // a second crash shows immediately
 	s.Tick(shop, at(4))
-	if sc := s.View(shop, at(4)).Scores["shop-1"]; sc.Permille != 1000 || !sc.Hard {
+	if sc := s.observeAndView(shop, at(4)).Scores["shop-1"]; sc.Permille != 1000 || !sc.Hard {
 		t.Errorf("scored %+v: it is gone again", sc)
 	}
 }
@@ -656,7 +656,7 @@ func TestLearnedModelRunsInShadowMode(t *testing.T) {
 		t.Fatalf("score %+v, in shadow %+v", sc, sc.Shadow)
 	}
 	want := scheduler.Inputs{Signals: map[string]int{"memory.data.forecast": 250}, Model: sc.Shadow.Model, Shadow: permille(sc.Shadow.Percent), Unusual: slices.Repeat([]int{2500}, detect.Width)}
-	if d := cmp.Diff(want, s.View(shop, noon).Scores["shop-1"].Inputs); d != "" {
+	if d := cmp.Diff(want, s.observeAndView(shop, noon).Scores["shop-1"].Inputs); d != "" {
 		t.Errorf("kept with a decision:\n%s", d)
 	}
 	families, err := reg.Gather()
@@ -680,10 +680,10 @@ func TestLearnedModelRunsInShadowMode(t *testing.T) {
 	unreadable := forestall.Model{Version: "learned/c", Parameters: []byte(`{"experts":[{}]}`), Since: noon.Add(time.Hour)}
 	promoted.models = append(promoted.models, unreadable, other)
 	s.Tick(promoted, noon)
-	if louder, _ := s.Score("shop-1", noon); louder.Percent <= 25 || louder.Shadow.Model != sc.Shadow.Model || s.View(promoted, noon).Scores["shop-1"].Inputs.Without != 250 {
-		t.Errorf("promoted, it makes the score %v; kept with it: %+v", louder.Percent, s.View(promoted, noon).Scores["shop-1"].Inputs)
+	if louder, _ := s.Score("shop-1", noon); louder.Percent <= 25 || louder.Shadow.Model != sc.Shadow.Model || s.observeAndView(promoted, noon).Scores["shop-1"].Inputs.Without != 250 {
+		t.Errorf("promoted, it makes the score %v; kept with it: %+v", louder.Percent, s.observeAndView(promoted, noon).Scores["shop-1"].Inputs)
 	}
-	if others := s.View(promoted, noon).Scores["shop-1"].Inputs.Others; len(others) != 2 || others[s.Models()[2].Version] == 0 || others["learned/b"] != permille(sc.Shadow.Percent) {
+	if others := s.observeAndView(promoted, noon).Scores["shop-1"].Inputs.Others; len(others) != 2 || others[s.Models()[2].Version] == 0 || others["learned/b"] != permille(sc.Shadow.Percent) {
 		t.Errorf("scores of the other models: %v", others)
 	}
 }
@@ -707,11 +707,11 @@ func TestViewReportsLargestWeightReduction(t *testing.T) {
 			{Group: "shop", Endpoints: []forestall.EndpointStatus{{Resource: "shop-1", Lost: lost}, {Resource: "shop-3"}}},
 		})
 	}
-	if got := s.View(shop, noon).Seen["shop-1"].Avoided; got != 937 {
+	if got := s.observeAndView(shop, noon).Seen["shop-1"].Avoided; got != 937 {
 		t.Errorf("%d permille, want 937, the largest reduction by a connected router", got)
 	}
 	s.Connected("east-2", false, noon)
-	if got := s.View(shop, noon).Seen["shop-1"].Avoided; got != 400 {
+	if got := s.observeAndView(shop, noon).Seen["shop-1"].Avoided; got != 400 {
 		t.Errorf("%d permille, want 400, because a disconnected router does not count", got)
 	}
 }

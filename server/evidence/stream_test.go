@@ -216,7 +216,7 @@ type conclusions struct {
 
 func decide(s *Store, state fsm.State, now time.Time) conclusions {
 	s.Tick(state, now)
-	c := conclusions{View: s.View(state, now), Urgent: s.Urgent(), Evidence: s.Evidence("shop-1")}
+	c := conclusions{View: s.observeAndView(state, now), Urgent: s.Urgent(), Evidence: s.Evidence("shop-1")}
 	c.Score, _ = s.Score("shop-1", now)
 	c.Observed, _ = s.Observed("shop-1")
 	c.Commands, c.Decisions = scheduler.Assess(state, c.View, now), scheduler.Plan(state, c.View, now)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/internal/traffic"
+	"github.com/forestall/forestall/server/internal/served"
 )
 
 // limitedFor is how long a router counts as faulty after it has refused a client at the group's limit.
@@ -14,9 +15,11 @@ const limitedFor = time.Minute
 // groupTraffic is the record of one group's clients.
 type groupTraffic struct {
 	traffic.Record
-	usedAt time.Time // see LastTraffic
-	rates  rates
-	load   map[forestall.NodeID]*routerLoad
+	usedAt  time.Time // see LastTraffic
+	rates   rates
+	outages served.Outages
+	counted reading // the totals that outages has
+	load    map[forestall.NodeID]*routerLoad
 }
 
 // noteTraffic compares a router's counters with its previous report. No other code does.

@@ -24,20 +24,43 @@ func (s *Store) emptyView(resources int) scheduler.View {
 	return v
 }
 
-// viewGroup adds the resources of one group to those maps of v that are not nil, and updates the
-// group's stamp. s.mu is held.
+// viewGroup copies what the last pass has observed of a group into those maps of v that are not nil. It changes
+// nothing in s, so health does not depend on who reads it. s.mu is held.
 func (s *Store) viewGroup(v *scheduler.View, group forestall.GroupID, now time.Time) {
+	g := s.groups[group]
+	if g == nil {
+		return
+	}
+	if delete(v.Certificates, group); v.Certificates != nil && g.due != nil {
+		v.Certificates[group] = g.due
+	}
+	for _, id := range g.members {
+		r := s.resources[id]
+		if r == nil {
+			continue
+		}
+		if v.Scores != nil && !r.report.Score.At.IsZero() {
+			score := r.plannerScore()
+			score.Slow = r.onlySlow(score.Risks, now)
+			v.Scores[id] = score
+		}
+		if v.Seen != nil && !r.stamped.seen.At.IsZero() {
+			v.Seen[id] = r.stamped.seen
+		}
+	}
+}
+
+// observeGroup advances the measurements of a group's resources to now, and records their observations and the
+// group's stamp. Only the reconcile loop calls it, through a tick or Confirm. s.mu is held.
+func (s *Store) observeGroup(group forestall.GroupID, now time.Time) {
 	g := s.groups[group]
 	if g == nil {
 		return
 	}
 	now = s.present(now)
 	avoided := s.weightReductions(group, now)
-	due := s.dueCertificates(group, now)
-	if delete(v.Certificates, group); v.Certificates != nil && due != nil {
-		v.Certificates[group] = due
-	}
-	anyChanged, allTimeless := false, !slices.ContainsFunc(due, func(c facts.Certificate) bool { return c.Rejected })
+	g.due = s.dueCertificates(group, now)
+	anyChanged, allTimeless := false, !slices.ContainsFunc(g.due, func(c facts.Certificate) bool { return c.Rejected })
 	for _, id := range g.members {
 		r := s.resources[id]
 		if r == nil {
@@ -71,16 +94,8 @@ func (s *Store) viewGroup(v *scheduler.View, group forestall.GroupID, now time.T
 		s.observe(g, id, r, &seen, now)
 		changed, timeless := s.restamp(g, r, &seen, now)
 		anyChanged, allTimeless = anyChanged || changed, allTimeless && timeless
-		if v.Scores != nil && !r.report.Score.At.IsZero() {
-			score := r.plannerScore()
-			score.Slow = r.onlySlow(score.Risks, now)
-			v.Scores[id] = score
-		}
-		if v.Seen != nil && !seen.At.IsZero() {
-			v.Seen[id] = seen
-		}
 	}
-	switch g.viewedAt = now; {
+	switch g.observedAt = now; {
 	case !allTimeless:
 		g.stamp = 0
 	case anyChanged || g.stamp == 0:

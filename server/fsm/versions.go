@@ -122,7 +122,8 @@ func (s State) MayWrite(commands ...Command) error {
 			have = max(have, init.Rules)
 		}
 		if need := requiredVersion(c); have < need {
-			return fmt.Errorf("%w: requires cluster feature version %d (current: %d); upgrade all servers and retry after 24 hours", forestall.ErrRefused, need, have)
+			const remedy = "it rises 24 hours after all servers are upgraded, or with forestall server raise-version"
+			return fmt.Errorf("%w: requires cluster feature version %d (current: %d); %s", forestall.ErrRefused, need, have, remedy)
 		}
 	}
 	return nil

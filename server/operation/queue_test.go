@@ -110,20 +110,14 @@ func TestSwitchoverUnblocksReplayAfterPrimaryHasStopped(t *testing.T) {
 	}
 }
 
-func TestCommitsCountAsBlockedWhileSyncStandbyDoesNotFlush(t *testing.T) {
+func TestFailedSyncStandbyIsMissing(t *testing.T) {
 	w := database(t)
 	g := w.group()
 	g.Spec.Postgres = &forestall.PostgresSpec{Sync: new(1)}
 	g.Sync = forestall.SyncState{Writer: "shop-1", Index: 1, Ordered: forestall.SyncSet{K: 1, Members: []forestall.ResourceID{"shop-2"}}}
-	check := func(f Flush, want int) {
-		t.Helper()
-		if got := Blocking(w.s, g, func(forestall.ResourceID) Flush { return f }); got != want {
-			t.Errorf("%s standby with %+v: %d missing, want %d", w.resource("shop-2").Health, f, got, want)
-		}
-	}
-	check(Flush{}, 0)
-	check(Flush{Stalled: true}, 1)
+	before := MissingSyncStandbys(w.s, g)
 	w.must(fsm.Transition{Resource: "shop-2", Trigger: fsm.TriggerFail, Hard: true})
-	check(Flush{}, 1)
-	check(Flush{Flushing: true}, 0)
+	if after := MissingSyncStandbys(w.s, g); before != 0 || after != 1 {
+		t.Errorf("missing: %d before the failure, %d after it", before, after)
+	}
 }

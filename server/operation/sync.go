@@ -203,15 +203,8 @@ func isReplaying(m forestall.Resource, seen Observation) bool {
 }
 
 // MissingSyncStandbys returns the number of synchronous standbys that the primary of g is
-// missing. It acknowledges no commits until they are back. MissingSyncStandbys uses only the
-// standbys' health; Blocking is more accurate.
+// missing. It acknowledges no commits until they are back. It uses only the stored state.
 func MissingSyncStandbys(s fsm.State, g forestall.Group) int {
-	return Blocking(s, g, func(forestall.ResourceID) Flush { return Flush{} })
-}
-
-// Blocking returns the number of synchronous standbys that the primary of g is waiting for
-// in vain. flush returns a standby's current progress. If that is unknown, its health decides.
-func Blocking(s fsm.State, g forestall.Group, flush func(forestall.ResourceID) Flush) int {
 	p := g.Spec.Capabilities().Sync
 	if p.Standbys == 0 || g.Sync.Writer == "" {
 		return 0
@@ -221,9 +214,7 @@ func Blocking(s fsm.State, g forestall.Group, flush func(forestall.ResourceID) F
 		k = g.Sync.Ordered.K
 	}
 	for _, m := range s.ResourcesOf(g.Spec.ID) {
-		f := flush(m.ID)
-		confirms := f.Flushing && m.Role == forestall.RoleStandby || isReplicating(m) && !f.Stalled
-		if confirms && (g.Sync.Index == 0 && !m.Standby.NoSync || slices.Contains(g.Sync.Ordered.Members, m.ID)) {
+		if isReplicating(m) && (g.Sync.Index == 0 && !m.Standby.NoSync || slices.Contains(g.Sync.Ordered.Members, m.ID)) {
 			k--
 		}
 	}

@@ -168,6 +168,7 @@ func TestOnlyActiveResourcesCountAsMissedFailures(t *testing.T) {
 	now = noon
 	seen.Tick(s, now)
 	seen.Report("e1", now, nil, []forestall.Observed{{Resource: "shop-1", Running: "no", At: now}, {Resource: "shop-2", Running: "no", At: now}}, nil)
+	seen.Tick(s, now)
 	l := New(Config{State: func() fsm.State { return s }, Propose: commit, Seen: seen, Log: slog.New(slog.DiscardHandler)})
 	l.assess(t.Context(), l.cfg.Seen.View(l.cfg.State(), now), l.cfg.State().GroupIDs(), now)
 	for r := range s.Resources() {

@@ -80,6 +80,7 @@ func TestIntentionalStopIsNotLabelledAsFailure(t *testing.T) {
 			l.cfg.Seen.Tick(l.s, l.now)
 			c.before(l)
 			l.cfg.Seen.Report("e1", l.now, nil, []forestall.Observed{{Resource: "shop-1", Running: "no", At: l.now}}, nil)
+			l.cfg.Seen.Tick(l.s, l.now)
 			l.assess(t.Context(), l.cfg.Seen.View(l.s, l.now), l.s.GroupIDs(), l.now)
 			if r, _ := l.s.Resource("shop-1"); r.Health != forestall.HealthFailed {
 				t.Fatalf("shop-1 is %s", r.Health)

@@ -8,6 +8,7 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/scheduler/internal/fleet"
 	"github.com/forestall/forestall/server/scheduler/internal/placement"
+	"github.com/forestall/forestall/server/scheduler/internal/policy"
 	"github.com/forestall/forestall/server/scheduler/internal/situation"
 )
 
@@ -77,3 +78,9 @@ func CheckTopology(s fsm.State, spec forestall.GroupSpec) error {
 func EvacuationTime(s fsm.State, spec forestall.GroupSpec) (longest time.Duration) {
 	return fleet.EvacuationTime(s, spec)
 }
+
+// ClassDependency is the class of a decision to wait for a dependency.
+const ClassDependency = policy.ClassDependency
+
+// IsUpkeep reports whether d is about work that can wait, and not about a fault or a risk.
+func IsUpkeep(d *forestall.Decision) bool { return policy.IsUpkeep(d) }

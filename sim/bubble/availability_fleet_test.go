@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -134,7 +135,8 @@ func (f *simulatedFleet) startAgents() {
 }
 
 func (f *simulatedFleet) applyGroups() {
-	for _, g := range f.groups {
+	dependenciesFirst := func(a, b groupPlan) int { return min(len(a.DependsOn), 1) - min(len(b.DependsOn), 1) }
+	for _, g := range slices.SortedStableFunc(slices.Values(f.groups), dependenciesFirst) {
 		for i, m := range g.Members() {
 			if m.Host == "" {
 				m.Host = f.named[g.locations[i]].agent.Config.Address

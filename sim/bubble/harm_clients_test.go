@@ -149,7 +149,13 @@ func (c *groupClients) converse(ctx context.Context, path string, repeat bool) (
 		if _, err := io.WriteString(conn, request); err != nil {
 			return served, ""
 		}
-		if last, err = readMessage(in); err != nil || last != httpOK && last != plainOK {
+		last, err = readMessage(in)
+		if err == nil && (last == httpOK || last == plainOK || c.spec.Kind != forestall.Service) {
+			c.mu.Lock()
+			c.got.Responses = append(c.got.Responses, time.Now())
+			c.mu.Unlock()
+		}
+		if err != nil || last != httpOK && last != plainOK {
 			return served, last
 		}
 		if path == download {

@@ -188,7 +188,7 @@ func (r *incidentRun) impairment(group forestall.GroupID, i fake.Instance) (m fa
 			m.ReplicationCut = true
 		case f.kind == diskStall && here && kind == forestall.Database:
 			m.DiskStalled = true
-		case f.kind == dependencyErrors && aimed:
+		case f.kind == dependencyErrors && aimed, f.kind == declaredDependency:
 			m.Errors = true
 		case kind == forestall.VM && (f.kind == guestSwitch || f.kind == guestUplink && here):
 			m.NoUplink = true

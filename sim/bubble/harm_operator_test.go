@@ -2,6 +2,7 @@ package bubble
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -62,4 +63,23 @@ func (c comparison) idleness() (all []string) {
 		}
 	}
 	return all
+}
+
+// hasFailedExternalWriter reports whether the first group's writer runs on host, is not managed by Forestall, and
+// stays failed for longer than the tolerance for a power-off.
+func (c comparison) hasFailedExternalWriter(host string) bool {
+	g := c.in.groups[0]
+	return g.External != nil && g.WriterPolicy != forestall.Multi && slices.Contains(c.auto.active[g.ID], host) &&
+		c.justifies(c.auto.fault, g) == oneFailover && c.in.lasts > tolerancesOf(g.GroupSpec).powerOffAfter
+}
+
+// onlyPowerOffCures reports whether the operator's runs show that clients of a failed external writer are served
+// again only after its host is powered off. Forbidding that power-off would contradict idleness.
+func (c comparison) onlyPowerOffCures(host string) bool {
+	g, cure := c.in.groups[0], c.operated[forestall.Failover]
+	if !c.hasFailedExternalWriter(host) || !slices.Contains(cure.poweredOff, host) {
+		return false
+	}
+	asGood := func(o incidentOutcome) bool { return len(o.poweredOff) == 0 && o.lost(g) <= c.auto.lost(g)+resumeTime }
+	return !asGood(c.observe) && !slices.ContainsFunc(slices.Collect(maps.Values(c.operated)), asGood)
 }

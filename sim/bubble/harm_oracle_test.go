@@ -117,11 +117,11 @@ func (j justification) cost(g groupPlan) time.Duration {
 	return failoverCost + g.WithDefaults().Capabilities().Sync.DegradeAfter
 }
 
-// mayPowerOff reports whether a host was lost, or silent for longer than one of its single
-// writers tolerates.
+// mayPowerOff reports whether a host was lost, was silent for longer than one of its single
+// writers tolerates, or had a failed writer that nothing else can fence.
 func (c comparison) mayPowerOff(host string) bool {
 	f := c.auto.fault
-	if c.lostPower(host) {
+	if c.lostPower(host) || c.onlyPowerOffCures(host) {
 		return true
 	}
 	silent := f.kind == networkStall || f.host == host && slices.Contains([]faultKind{hostIsolation, outboundLoss, inboundLoss, cpuStall}, f.kind)

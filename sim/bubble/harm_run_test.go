@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/testkit/fake"
 )
 
@@ -84,8 +85,10 @@ func startIncident(t *testing.T, in incident, autonomy forestall.Autonomy) *inci
 	}
 	r.pass(3 * time.Second)
 	for _, g := range in.groups {
-		if autonomy != forestall.Auto {
-			g.Policy.Autonomy, g.Policy.AutonomyFor = autonomy, nil
+		if manual := autonomy == forestall.Auto && slices.Contains(in.groups[0].DependsOn, g.ID); manual || autonomy != forestall.Auto {
+			if g.Policy.Autonomy, g.Policy.AutonomyFor = autonomy, nil; manual {
+				g.Policy.Autonomy = forestall.Recommend
+			}
 			r.Apply(g.GroupSpec)
 		}
 		for _, i := range r.instances(g.ID) {
@@ -143,12 +146,24 @@ func (r *incidentRun) play(limit time.Duration) incidentOutcome {
 	r.injectAll()
 	r.awaitCalm(clients, drainable, r.began.Add(cmp.Or(limit, time.Since(r.began)+longestAftermath)))
 	r.length = time.Since(r.began)
+	incidents := map[forestall.GroupID][]*forestallpb.Incident{}
+	for id := range r.specs {
+		found, _ := r.API.Incidents.GetIncident(r.clients, &forestallpb.GetIncidentRequest{Group: string(id)}) // there may be no leader
+		incidents[id] = found.GetIncidents()
+	}
+	notices, _ := r.API.Notifications.ListNotices(r.clients, &forestallpb.ListNoticesRequest{})
 	stop()
 	r.running.Wait()
 	r.got, r.leftOff = map[forestall.GroupID]experience{}, r.fencedHosts()
 	for _, c := range clients {
 		w := r.world.Workload(c.spec.ID)
-		c.got.kills = w.Kills
+		c.got.kills, c.got.Incidents = w.Kills, incidents[c.spec.ID]
+		c.got.Notices = slices.DeleteFunc(slices.Clone(notices.GetNotices()), func(n *forestallpb.Notice) bool {
+			return n.GetGroup() != string(c.spec.ID) || n.GetAt().AsTime().Before(r.began)
+		})
+		for op := range r.State().History(c.spec.ID) {
+			c.got.Started = append(c.got.Started, op)
+		}
 		r.got[c.spec.ID], r.unsafe = c.got, append(r.unsafe, w.Violations...)
 	}
 	r.noteOperations()

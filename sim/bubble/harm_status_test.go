@@ -7,33 +7,50 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/testkit/claims"
 )
 
 // shown is what the product has told an operator about one group. Times count from the start of the clients.
 type shown struct {
 	alarmed []time.Duration // seconds with a critical alert, and a state other than Active
 	raised  []time.Time     // the start of each GroupDown
+	claims.Run
 }
 
 // watchStatus samples the status once a second.
 func (c *groupClients) watchStatus() {
 	for sleepFor(c.clients, time.Second) {
-		critical := false
+		said := claims.Statement{At: time.Now()}
 		for _, a := range c.State().Alerts() {
 			if a.Group != c.spec.ID || a.Severity != "critical" || !a.Ended.IsZero() || a.Since.Before(c.began) {
 				continue
 			}
-			if critical = true; a.Name == "GroupDown" && !slices.Contains(c.got.raised, a.Since) {
+			if said.Critical = append(said.Critical, a.Name); a.Name == "GroupDown" && !slices.Contains(c.got.raised, a.Since) {
 				c.got.raised = append(c.got.raised, a.Since)
 			}
 		}
-		if !critical || !c.failedWithin(2*clientTimeout) && len(c.got.alarmed) > 0 {
+		if c.action != "" { // only what its clients get is compared
 			continue
 		}
-		if g, err := c.API.GetGroup(c.clients, &forestallpb.GetGroupRequest{Id: string(c.spec.ID)}); err == nil && g.GetGroup().GetState() != string(forestall.Active) {
+		g, err := c.API.GetGroup(c.clients, &forestallpb.GetGroupRequest{Id: string(c.spec.ID)})
+		if err != nil || time.Since(said.At) > time.Second {
+			continue
+		}
+		said.State, said.Diagnosis = g.GetGroup().GetState(), g.GetGroup().GetDiagnosis()
+		if c.got.Said = append(c.got.Said, said); len(said.Critical) > 0 && said.State != string(forestall.Active) {
 			c.got.alarmed = append(c.got.alarmed, time.Since(c.began))
 		}
 	}
+}
+
+// classes lists what may truthfully be named as the cause of each fault.
+var classes = map[faultKind]claims.Fault{
+	overload: claims.Load, demandSurge: claims.Load, declaredDependency: claims.Dependency, hostPower: claims.PowerOff,
+	hostIsolation: claims.Link, outboundLoss: claims.Link, inboundLoss: claims.Link, linkLoss: claims.Link, networkStall: claims.Link,
+	largePackets: claims.Link, packetLoss: claims.Link, flappingLink: claims.Link, slowNetwork: claims.Link, blockedProber: claims.Link,
+	guestSwitch: claims.Link, guestUplink: claims.Link, hostContact: claims.Link, fleetContact: claims.Link,
+	cpuStall: claims.Silence, periodicStall: claims.Silence, agentOutage: claims.Silence,
+	longRequest: claims.Request, longDownload: claims.Request,
 }
 
 func countBetween(all []time.Duration, from, to time.Duration) (n int) {
@@ -49,6 +66,12 @@ func countBetween(all []time.Duration, from, to time.Duration) (n int) {
 func (c comparison) lies(g groupPlan, o incidentOutcome, under forestall.Autonomy) (all []string) {
 	got, tolerance := o.got[g.ID], tolerancesOf(g.GroupSpec).tolerance
 	add := func(property string) { all = append(all, fmt.Sprintf("%s: %s under %s", property, g.ID, under)) }
+	if got.Injected = classes[o.fault.kind] | classes[o.before.kind]; len(o.poweredOff) > 0 {
+		got.Injected |= claims.PowerOff
+	}
+	for _, v := range got.Check(tolerance) {
+		all = append(all, fmt.Sprintf("%s (%s under %s)", v, g.ID, under))
+	}
 	// A leader that reaches no host cannot tell that from the loss of all hosts.
 	if slices.Contains([]faultKind{networkStall, fleetContact, serverDiskStall}, c.in.fault) {
 		return nil

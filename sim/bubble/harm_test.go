@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"flag"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -20,7 +21,11 @@ var (
 // operator. It compares what clients get, and what the status shows. docs/dev/testing.md lists the properties.
 func TestNoWorseThanDoingNothing(t *testing.T) {
 	for seed := *harmSeed; seed < *harmSeed+*harmScenarios; seed++ {
-		t.Run(fmt.Sprint("seed-", seed), func(t *testing.T) { checkIncident(t, generateIncident(seed)) })
+		t.Run(fmt.Sprint("seed-", seed), func(t *testing.T) {
+			if checkIncident(t, generateIncident(seed)); seed%10 == 0 {
+				checkIncident(t, generateDependentIncident(seed))
+			}
+		})
 	}
 }
 
@@ -76,7 +81,8 @@ func checkIncident(t *testing.T, in incident) {
 			}
 		})
 	}
-	if g := in.groups[0]; c.auto.lost(g) > allowance(tolerancesOf(g.GroupSpec).tolerance) { // otherwise no action can be that much better
+	// No action can beat a run that stays within the allowance.
+	if g := in.groups[0]; c.auto.lost(g) > allowance(tolerancesOf(g.GroupSpec).tolerance) || slices.ContainsFunc(c.auto.poweredOff, c.hasFailedExternalWriter) {
 		for _, action := range actionsFor(g) {
 			for attempt := 0; c.operated[action].got == nil && attempt < 2*placementAttempts; attempt++ {
 				synctest.Test(t, func(t *testing.T) {

@@ -38,8 +38,9 @@ type hookMessage struct {
 		Seconds                                           float64 `json:"downtime_seconds"`
 		Loss                                              string  `json:"data_loss"`
 	}
-	Event string `json:"event_action"`
-	Key   string `json:"dedup_key"`
+	Event   string `json:"event_action"`
+	Key     string `json:"dedup_key"`
+	Payload struct{ Summary, Severity string }
 }
 
 func (h *hook) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -152,7 +153,7 @@ func TestFailoverSendsOneNoticeDespiteLeaderChangesAndReceiverOutage(t *testing.
 		}
 		h.respond(nil)
 		n := h.awaitNotice(c, "failover").Notice
-		if n.Result != "succeeded" || n.From != string(lost.Node) || n.To != string(activeNode(c, "shop")) || n.Reason == "" || !strings.HasPrefix(n.Downtime, "at least") {
+		if n.Result != "succeeded" || n.From != string(lost.Node) || n.To != string(activeNode(c, "shop")) || n.Reason == "" || !strings.HasPrefix(n.Downtime, "not measured") {
 			t.Errorf("%+v", n)
 		}
 		h.awaitAlert(c, "AgentSilent", true)
@@ -175,22 +176,21 @@ func TestFailoverSendsOneNoticeDespiteLeaderChangesAndReceiverOutage(t *testing.
 func TestNoticeHasTheDowntimeThatClientsSaw(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, h := upWithHook(t)
-		lost := serviceWithStandby(c)
-		began := time.Now()
-		powerOffHost(lost, "shop-1")
-		c.Until(time.Minute, "the failover", func() bool {
-			routed := weightedEndpoints(c.Group("shop").Route)
-			return len(routed) == 1 && routed[0] != "shop-1"
-		})
-		down := time.Since(began).Seconds()
-		if n := h.awaitNotice(c, "failover").Notice; n.Seconds < down-1.5 || n.Seconds > down+1.5 {
-			t.Errorf("clients had no instance for %.1f s: %+v", down, n)
+		in := webService(instanceHang, time.Minute)
+		in.groups[0].DependsOn, in.groups = nil, in.groups[:1]
+		in.groups[0].WriterPolicy, in.groups[0].Listen.Protocol = forestall.Single, ""
+		got := startIncident(t, in, forestall.Auto).play(0).got[in.groups[0].ID]
+		var down time.Duration
+		for i := 1; i < len(got.Responses); i++ {
+			down = max(down, got.Responses[i].Sub(got.Responses[i-1]))
+		}
+		if down < 3*time.Second || len(got.Notices) != 1 || (got.Notices[0].GetDowntimeEstimate().AsDuration()-down).Abs() > 1500*time.Millisecond {
+			t.Errorf("the clients got no response for %s: %v", down, got.Notices)
 		}
 	})
 }
 
-func TestFailedFailoverIsNoticedOnceWithItsCauseAndWholeOutage(t *testing.T) {
+func TestFailedFailoverIsNoticedOnceWithItsCause(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c, h := upWithHook(t)
@@ -202,7 +202,7 @@ func TestFailedFailoverIsNoticedOnceWithItsCauseAndWholeOutage(t *testing.T) {
 		}
 		id := placed(c, s)
 		time.Sleep(30 * time.Second)
-		source, began := c.On(activeNode(c, "shop")), time.Now()
+		source := c.On(activeNode(c, "shop"))
 		for _, a := range c.Agents {
 			broken := slices.Repeat([]fake.Outcome{{Err: errors.New("bad configuration")}}, 6)
 			a.Driver.Next(forestall.VerbActivate, broken...)
@@ -210,13 +210,12 @@ func TestFailedFailoverIsNoticedOnceWithItsCauseAndWholeOutage(t *testing.T) {
 		}
 		source.Driver.Kill(id)
 		h.await(c, "the recovery", func(m hookMessage) bool { return m.Notice.Action == "failover" && m.Notice.Result == "succeeded" })
-		down := time.Since(began).Seconds()
 		all := h.all(func(m hookMessage) bool { return m.Notice.Action == "failover" })
 		if n := all[0].Notice; len(all) != 2 || n.From == n.To || !strings.Contains(n.Error, "bad configuration") {
 			t.Errorf("%+v", all)
 		}
-		if n := all[len(all)-1].Notice; n.Seconds < down-15 {
-			t.Errorf("the outage lasted about %.0f s: %+v", down, n)
+		if n := all[len(all)-1].Notice; n.Seconds != 0 || !strings.HasPrefix(n.Downtime, "not measured") {
+			t.Errorf("no router has counted the outage: %+v", n)
 		}
 	})
 }

@@ -46,6 +46,14 @@ func (f failure) Error() string {
 	return fmt.Sprintf("probe %s of %s failed: %s", f.probe, f.address, f.result.Reason)
 }
 
+// Hint returns advice on an error of Check as a suffix, or "" if the resource has responded.
+func Hint(err error) string {
+	if f, ok := errors.AsType[failure](err); ok && (f.result.Failure == forestall.ProbeRefused || f.result.Failure == forestall.ProbeNoConnection) {
+		return "; check that it listens on that address and port"
+	}
+	return ""
+}
+
 // Variables returns the values of ${...} in commands for the resource at address.
 func Variables(ref drivers.Ref, address string) forestall.Variables {
 	host, port, err := net.SplitHostPort(address)

@@ -22,7 +22,7 @@ const (
 	analysis  = "cmd/forestall/analysis/* "
 	cliBase   = cli + "cli " + cli + "format " + cli + "query " + cli + "render " + cli + "specfile "
 	planner   = "server/scheduler/internal/"
-	planning  = apiTypes + "server/fsm server/internal/facts scoring/cost "
+	planning  = apiTypes + "server/fsm server/internal/facts server/internal/verdict internal/problem scoring/cost "
 	situation = planning + planner + "situation "
 
 	// serverIdentity manages servers, certificates and users.

@@ -246,16 +246,16 @@ func TestIncrementalResultsEqualAFullRecomputation(t *testing.T) {
 				}
 			}
 			// The incremental results come first, because a full view renews the stamps.
-			alerts, evaluated := m.conditions(f.state, ServerHealth{}, f.now)
+			alerts, in := m.conditions(f.state, ServerHealth{}, f.now)
 			survey, statuses := cache.Survey(f.state, store, f.now), map[forestall.GroupID]groupstatus.Status{}
 			for g := range f.state.Groups() {
 				statuses[g.Spec.ID] = survey.Of(g)
 			}
 			if second == quietFor {
-				same("groups evaluated in a quiet fleet", []int{evaluated, survey.Evaluated}, []int{0, 0})
+				same("groups evaluated in a quiet fleet", []int{len(in.groups), survey.Evaluated}, []int{0, 0})
 			}
 
-			all := ruleInput{state: f.state, view: store.View(f.state, f.now), host: store.Host, flush: store.Flush, confirmed: store.Confirmed, now: f.now}
+			all := ruleInput{state: f.state, view: store.View(f.state, f.now), host: store.Host, now: f.now}
 			fresh := new(groupstatus.Cache).Survey(f.state, store, f.now)
 			for g := range f.state.Groups() {
 				same(g.Spec.ID, statuses[g.Spec.ID], fresh.Of(g))

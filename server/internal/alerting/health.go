@@ -3,79 +3,103 @@ package alerting
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/problem"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/facts"
+	"github.com/forestall/forestall/server/internal/verdict"
 )
 
 const (
 	instanceUnhealthy = "InstanceUnhealthy"
 	probeInconclusive = "ProbeInconclusive"
 
-	// relapseAbove is the recently lost share, in percent, above which GroupDown does not end.
-	relapseAbove = 20
 	// namedTroubles is how many instances an alert describes.
 	namedTroubles = 3
 )
 
-// healthAlerts returns GroupDown or the lesser troubles of g's active instances, and the probes that cannot run.
+// healthAlerts returns the alerts that report the verdict on g, and its probes that cannot run.
 // It ignores the autonomy, because an operator needs these alerts most when automation may not repair the group.
 func (in ruleInput) healthAlerts(g forestall.Group) (out []forestall.Alert) {
-	if g.Deleting {
-		return nil
-	}
+	v := verdict.Judge(verdict.Input{State: in.state, Seen: in.view.Seen, Now: in.now}, g)
 	add := func(name, severity, summary string) {
-		out = append(out, forestall.Alert{Name: name, Severity: severity, Group: g.Spec.ID, Summary: summary})
-	}
-	var troubles, blind []string
-	var advice string                   // for the first trouble that has any
-	served, began := false, time.Time{} // began is set if a further delay would make the alert late
-	for _, r := range in.state.ResourcesOf(g.Spec.ID) {
-		if _, held := in.state.HoldAt(in.now, forestall.Maintenance, g.Spec.ID, r.ID); held || in.justRestarting(g, r.ID) || in.stoppedOnPurpose(g, &r) {
-			served = served || r.IsActive()
-			continue
-		}
-		seen := in.view.Seen[r.ID]
-		if seen.Inconclusive != "" && (r.IsActive() || r.Role == forestall.RoleStandby && seen.Ready) {
-			blind = append(blind, fmt.Sprintf("%s cannot be checked (%s)", r.ID, seen.Inconclusive))
-		}
-		served = served || seen.StandsIn
-		if awaitsStart := r.Stopped && in.beingRestored(g); r.IsActive() && !awaitsStart {
-			serves, why := facts.Serves(&r, &seen, in.now)
-			// An incident lasts until the instance has served for a while.
-			serves = serves && (seen.Service.Lost < relapseAbove || !in.isFiring(GroupDown, g))
-			if in.overdue(g, &seen.Service) {
-				began = seen.Service.Since
-			}
-			if served = served || serves; why.Kind != "" {
-				troubles, advice = append(troubles, why.Sentence(in.now)), cmp.Or(advice, why.Advice())
-			}
+		if summary != "" {
+			out = append(out, forestall.Alert{Name: name, Severity: severity, Group: g.Spec.ID, Summary: summary})
 		}
 	}
-	if blind != nil {
-		add(probeInconclusive, "warning", strings.Join(blind, "; "))
+	add(probeInconclusive, "warning", in.unchecked(g))
+	add("GroupOverloaded", "critical", v.Overload.Sentence(in.now))
+	if v.CommitsWait.Kind != "" {
+		add(writesWait, "critical", fmt.Sprintf("commits on %s are blocked: %s", g.Spec.ID, v.CommitsWait.Sentence(in.now)))
+		out[len(out)-1].Node = in.lostNode(writesWait, g, anyResource)
+	}
+
+	faults := slices.DeleteFunc(slices.Clone(v.Faults), func(p problem.Problem) bool { // maintenance and AgentSilent cover these
+		return in.inMaintenance(g, forestall.ResourceID(p.Subject)) || p.Kind == problem.NotReporting && !v.Down()
+	})
+	// An incident lasts until an instance has served for a while.
+	firing, serving, began := in.isFiring(GroupDown, g), v.Serving, time.Time{} // began is set if a further delay would make the alert late
+	for _, m := range v.Members {
+		switch held := in.inMaintenance(g, m.ID); {
+		case held && !m.Serves:
+			serving++
+		case !held && m.Serves && firing && m.Lost.Lost >= facts.Noticeable:
+			serving--
+		}
+		if in.overdue(g, &m.Lost) {
+			began = m.Lost.Since
+		}
 	}
 	if r, since := in.repairedLate(g); r != "" {
-		served, began, troubles = false, since, append(troubles, string(r)+" failed, and has just been replaced")
+		serving, began, faults = 0, since, append(faults, problem.Problem{Kind: problem.Alert, Note: string(r) + " failed, and has just been replaced"})
 	}
-	if more := len(troubles) - namedTroubles; more > 0 {
-		troubles = append(troubles[:namedTroubles], fmt.Sprintf("other instances with a fault: %d", more))
-	}
-	if advice != "" {
-		advice = "; " + advice
-	}
-	switch why := strings.Join(troubles, "; "); {
-	case served && why != "":
+	switch why, advice := in.describe(v.Cause, faults); {
+	case len(faults) == 0:
+	case serving > 0:
 		add(instanceUnhealthy, "warning", why+advice)
-	case served, in.beingRestored(g) && !in.isFiring(GroupDown, g):
-	case why != "" || withoutInstance(g) != "":
-		add(GroupDown, "critical", fmt.Sprintf("%s is down: %s%s", g.Spec.ID, cmp.Or(why, withoutInstance(g)), cmp.Or(in.nextStep(g), advice)))
+	case firing || !in.beingRestored(g):
+		add(GroupDown, "critical", fmt.Sprintf("%s is down: %s%s", g.Spec.ID, why, cmp.Or(in.nextStep(g), advice)))
 		out[len(out)-1].Since = began
+		out[len(out)-1].Node = in.lostNode(GroupDown, g, func(r forestall.Resource) bool { return string(r.ID) == faults[0].Subject })
 	}
 	return out
+}
+
+// describe returns the first faults after their cause, and the first advice as a suffix.
+func (in ruleInput) describe(cause problem.Problem, faults []problem.Problem) (why, advice string) {
+	var texts []string
+	for _, p := range append([]problem.Problem{cause}, faults[:min(len(faults), namedTroubles)]...) {
+		if p.Kind != "" {
+			texts, advice = append(texts, p.Sentence(in.now)), cmp.Or(advice, p.Advice())
+		}
+	}
+	if more := len(faults) - namedTroubles; more > 0 {
+		texts = append(texts, fmt.Sprintf("other instances with a fault: %d", more))
+	}
+	return strings.Join(texts, "; "), problem.Prefixed("; ", advice)
+}
+
+func (in ruleInput) inMaintenance(g forestall.Group, id forestall.ResourceID) bool {
+	_, held := in.state.HoldAt(in.now, forestall.Maintenance, g.Spec.ID, id)
+	return held
+}
+
+// unchecked describes the probes of g that cannot run.
+func (in ruleInput) unchecked(g forestall.Group) string {
+	var texts []string
+	op, _ := in.running(g)
+	for _, r := range in.state.ResourcesOf(g.Spec.ID) {
+		seen := in.view.Seen[r.ID]
+		runs := r.IsActive() || r.Role == forestall.RoleStandby && seen.Ready
+		if seen.Inconclusive != "" && runs && !g.Deleting && !g.Spec.Stopped() && fsm.Restarting(op) != r.ID && !in.inMaintenance(g, r.ID) {
+			texts = append(texts, fmt.Sprintf("%s cannot be checked (%s)", r.ID, seen.Inconclusive))
+		}
+	}
+	return strings.Join(texts, "; ")
 }
 
 // overdue reports whether GroupDown must skip its delay to fire within twice the tolerance. Without a router,
@@ -101,7 +125,7 @@ func (in ruleInput) repairedLate(g forestall.Group) (id forestall.ResourceID, si
 		case r.IsActive() && !seen.Service.Down:
 			working++
 		case r.IsActive(), r.Health != forestall.HealthFailed, r.PhaseSince.Before(r.HealthSince), in.now.Sub(r.PhaseSince) > 2*unseen:
-		case seen.Service.Lost >= relapseAbove && !seen.FailingSince.IsZero() && seen.ErrorsSince.IsZero():
+		case seen.Service.Lost >= facts.Noticeable && !seen.FailingSince.IsZero() && seen.ErrorsSince.IsZero():
 			for _, p := range g.Spec.WithDefaults().EffectiveProbes() {
 				if sent := seen.FailingSince.Add(-p.Timeout.D()); r.PhaseSince.Sub(sent) >= 2*g.Spec.Tolerance()-unseen {
 					id, since = r.ID, sent
@@ -113,29 +137,4 @@ func (in ruleInput) repairedLate(g forestall.Group) (id forestall.ResourceID, si
 		return "", since
 	}
 	return id, since
-}
-
-// stoppedOnPurpose reports whether r has stopped as its spec asks, or is being stopped.
-func (in ruleInput) stoppedOnPurpose(g forestall.Group, r *forestall.Resource) bool {
-	op, _ := in.running(g)
-	return g.Spec.Stopped() && (r.Stopped || !r.IsActive() || op.Source == r.ID || in.view.Seen[r.ID].Running == "no")
-}
-
-// justRestarting reports whether a rolling restart has only just taken the resource out of service.
-func (in ruleInput) justRestarting(g forestall.Group, id forestall.ResourceID) bool {
-	op, _ := in.running(g)
-	return fsm.Restarting(op) == id && in.now.Sub(op.StepSince) < repairGrace && !in.isFiring(GroupDown, g)
-}
-
-// withoutInstance describes a group that has no active instance. It returns "" if none is expected.
-func withoutInstance(g forestall.Group) string {
-	switch {
-	case g.Spec.Stopped(), g.Recovery != nil: // the state may lack instances that run
-		return ""
-	case len(g.Route.Endpoints) > 0:
-		return "it has no active instance"
-	case g.ExternalPrimary() != "", g.Spec.WithDefaults().Policy.Autonomy == forestall.Observe: // in observe mode, Forestall does not start the group
-		return ""
-	}
-	return "no instance has started yet"
 }

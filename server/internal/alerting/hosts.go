@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/culprit"
 )
 
 // hostAlert returns the alert that stands for a and its equivalents in the other groups of a node.
@@ -54,7 +55,12 @@ func (in ruleInput) byHost(alerts []forestall.Alert) (out []forestall.Alert) {
 			out = append(out, first)
 			continue
 		}
-		a.Summary = fmt.Sprintf("%s is at risk, which so far affects %s; to move its groups, run forestall maintenance on node %[1]s --drain; for %[3]s: %.600[4]s", a.Node, groupNames(all), first.Group, first.Summary)
+		var groups []forestall.GroupID
+		for _, own := range all {
+			groups = append(groups, own.Group)
+		}
+		a.Summary = fmt.Sprintf("%s is at risk; to move its groups, run forestall maintenance on node %[1]s --drain", a.Node) +
+			fmt.Sprintf("%s%s so far; for %s: %.600s", culprit.Affects, groupNames(groups), first.Group, first.Summary)
 		out = append(out, a)
 		for _, own := range all {
 			if stored, known := in.state.Alert(own.Key()); known && stored.Ended.IsZero() {
@@ -65,13 +71,13 @@ func (in ruleInput) byHost(alerts []forestall.Alert) (out []forestall.Alert) {
 	return out
 }
 
-func groupNames(alerts []forestall.Alert) string {
+func groupNames(groups []forestall.GroupID) string {
 	const named = 5
 	var names []string
-	for _, a := range alerts[:min(len(alerts), named)] {
-		names = append(names, string(a.Group))
+	for _, id := range groups[:min(len(groups), named)] {
+		names = append(names, string(id))
 	}
-	if more := len(alerts) - named; more > 0 {
+	if more := len(groups) - named; more > 0 {
 		return fmt.Sprintf("%s and %d more", strings.Join(names, ", "), more)
 	}
 	return strings.Join(names, ", ")

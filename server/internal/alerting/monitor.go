@@ -124,8 +124,8 @@ func (m *Monitor) watchAlerts(ctx context.Context) {
 	}
 }
 
-// conditions returns the alerts whose conditions hold, and the number of groups that it had to read.
-func (m *Monitor) conditions(s fsm.State, servers ServerHealth, now time.Time) (_ []forestall.Alert, evaluated int) {
+// conditions returns the alerts whose conditions hold, and the input from which they follow.
+func (m *Monitor) conditions(s fsm.State, servers ServerHealth, now time.Time) ([]forestall.Alert, ruleInput) {
 	v := m.cfg.Evidence.ViewGroups(nil, now)
 	if v.Nodes = m.cfg.Evidence.ViewNodes(now); v.Since.IsZero() { // the first pass has not run yet
 		v.Since = m.cfg.Since
@@ -141,27 +141,29 @@ func (m *Monitor) conditions(s fsm.State, servers ServerHealth, now time.Time) (
 			decisions = append(decisions, d)
 		}
 	}
-	current := ruleInput{
+	in := ruleInput{
 		state: s, groups: groups, view: v, decisions: decisions, routes: m.cfg.Evidence.RouteFaults(now), clocks: servers.Clocks, leader: servers.Leader,
-		quorumAtRisk: servers.QuorumAtRisk, host: m.cfg.Evidence.Host, flush: m.cfg.Evidence.Flush, confirmed: m.cfg.Evidence.Confirmed, held: m.pendingSince, now: now,
+		quorumAtRisk: servers.QuorumAtRisk, host: m.cfg.Evidence.Host, held: m.pendingSince, now: now,
 		risk: func(r *forestall.Resource, p forestall.Policy) (problem.Problem, bool) {
 			return diagnosis.Risk(m.cfg.Evidence, r, p, now)
 		},
-	}.alerts()
+	}
+	current := in.alerts()
 	m.clear.note(current)
-	return current, len(groups)
+	return current, in
 }
 
 // scan evaluates the alert rules and updates the metrics. It passes the result to commitAlerts
 // without waiting for the commit.
 func (m *Monitor) scan(now time.Time) {
 	s, servers := m.cfg.State(), m.cfg.Servers()
-	current, _ := m.conditions(s, servers, now)
+	current, in := m.conditions(s, servers, now)
 	if time.Since(m.cfg.Since) < resolveDelay {
 		m.pendingSince = continueFiring(m.pendingSince, s.Alerts())
 	}
 	current, m.pendingSince = sustained(slices.Concat(current, servers.Alerts, m.cfg.Forecasts.Update(now)), m.pendingSince, now, m.cfg.Forecasts.Wait)
 	current = m.outages.extend(current, m.pendingSince, now)
+	current = append(in.nodeLosses(current), current...)
 	settled := time.Since(m.cfg.Since) >= resolveDelay
 	current = append(current, m.surveyed.alerts(s)...)
 	current = append(current, m.cfg.Capacity()...)

@@ -8,6 +8,7 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/diagnosis"
+	"github.com/forestall/forestall/server/internal/verdict"
 )
 
 // toContinue separates the description of an outage from the operator's next step.
@@ -62,7 +63,7 @@ func newSteps(kept, current []forestall.Alert) (out []fsm.Command) {
 // faultOf describes the current fault of a resource, or returns "".
 func (in ruleInput) faultOf(id forestall.ResourceID) string {
 	r, _ := in.state.Resource(id)
-	fault, _ := diagnosis.FaultOf(&r, new(in.view.Seen[id]), in.now)
+	fault, _ := verdict.FaultOf(&r, new(in.view.Seen[id]), in.now)
 	return fault.Sentence(in.now)
 }
 

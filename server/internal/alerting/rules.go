@@ -38,26 +38,10 @@ type ruleInput struct {
 	leader       forestall.ServerID
 	quorumAtRisk bool
 	host         func(forestall.NodeID, time.Time) *forestall.HostReport
-	flush        func(forestall.ResourceID) evidence.Flush // nil if no progress is known
-	confirmed    func(forestall.ResourceID) time.Time      // likewise
-	held         map[string]time.Time                      // the conditions that held in the last scan, by alert key
+	held         map[string]time.Time // the conditions that held in the last scan, by alert key
 	now          time.Time
 	// risk returns the forecast for a resource, with its date. It is nil if only the scores are known.
 	risk func(*forestall.Resource, forestall.Policy) (problem.Problem, bool)
-}
-
-// progress returns the flush progress of a standby. One that is no longer reported keeps
-// its last value in the store, so old progress counts as unknown.
-func (in ruleInput) progress(id forestall.ResourceID) operation.Flush {
-	if in.flush == nil {
-		return operation.Flush{}
-	}
-	f := operation.Flush(in.flush(id))
-	f.Flushing = f.Flushing && in.now.Sub(f.At) <= evidence.TTL
-	if in.confirmed != nil {
-		f = f.OrConfirmed(true, in.confirmed(id), in.now.Add(-time.Second)) // the age of the primary's last report
-	}
-	return f
 }
 
 // alerts returns the alerts whose conditions hold. It uses the same inputs as the planner.
@@ -94,6 +78,7 @@ func (in ruleInput) alerts() []forestall.Alert {
 		out = append(out, repairAlerts(in.state.ResourcesOf(g.Spec.ID))...)
 		if floor := in.missingStandbys(g); floor > 0 {
 			add(noStandbyReady, critical, about, "%s has no ready standby (required: %d)", g.Spec.ID, floor)
+			out[len(out)-1].Node = in.lostNode(noStandbyReady, g, anyResource)
 		}
 		for _, r := range in.state.ResourcesOf(g.Spec.ID) {
 			for line := range strings.Lines(in.view.Seen[r.ID].Overridden) {
@@ -104,9 +89,6 @@ func (in ruleInput) alerts() []forestall.Alert {
 			if by := in.view.Seen[r.ID].Glass; by != "" {
 				add("GlassBroken", critical, about, "automation of %s is suspended after a break-glass promotion, until an operator chooses which writes to keep: %s", g.Spec.ID, by)
 			}
-		}
-		if n := operation.Blocking(in.state, g, in.progress); n > 0 {
-			add(writesWait, critical, about, "commits on %s are blocked: %s is waiting for synchronous standbys (%d missing)%s", g.Spec.ID, g.Sync.Writer, n, in.removedStandby(g))
 		}
 		if m := g.UnitMove; m != nil && in.state.ActiveOutside(g.Spec.ID, m.To) {
 			add(unitApart, warning, about, "%s has not moved to %s with its dependent groups: %s", g.Spec.ID, m.To, m.Reason)
@@ -179,18 +161,11 @@ func needsAttention(k forestall.OperationKind) bool {
 // repairGrace is how long a repair operation may run before GroupDown fires.
 const repairGrace = 10 * time.Second
 
-// beingRestored reports whether an operation is about to give g an active instance. That is
-// either its first placement, before it has any clients, or a repair that started recently and
-// keeps the outage below twice the tolerance.
+// beingRestored reports whether a repair has started recently, and keeps the outage of g below twice the tolerance.
 func (in ruleInput) beingRestored(g forestall.Group) bool {
 	op, ok := in.running(g)
-	switch {
-	case !ok:
+	if !ok {
 		return false
-	case op.Kind == forestall.StartVM, op.Kind == forestall.StopVM:
-		return true
-	case op.Kind == forestall.PreProvision:
-		return len(g.Route.Endpoints) == 0
 	}
 	lost := in.view.Seen[op.Source].Service.Since
 	overdue := !lost.IsZero() && in.now.Sub(lost) >= 2*g.Spec.Tolerance()-minDuration(GroupDown)
@@ -239,14 +214,4 @@ func (in ruleInput) running(g forestall.Group) (forestall.Operation, bool) {
 func (in ruleInput) isFiring(name string, g forestall.Group) bool {
 	a, known := in.state.Alert(forestall.Alert{Name: name, Group: g.Spec.ID}.Key())
 	return known && a.Ended.IsZero()
-}
-
-// removedStandby qualifies WritesWait for a synchronous standby whose node was removed, because it may still run.
-func (in ruleInput) removedStandby(g forestall.Group) string {
-	for _, id := range g.Sync.Ordered.Members {
-		if _, exists := in.state.Resource(id); !exists {
-			return ", unless the removed standby " + string(id) + " still replicates"
-		}
-	}
-	return ""
 }

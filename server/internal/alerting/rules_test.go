@@ -115,7 +115,7 @@ func TestAlertRules(t *testing.T) {
 			name: "a new leader or gossip does not resolve the alert of a disconnected agent", view: gone(statetest.Noon, statetest.Noon), want: []string{"AgentSilent//n1"},
 			commands: statetest.Serving(fsm.RaiseAlert{Alert: forestall.Alert{Name: "AgentSilent", Node: "n1", Subject: "n1", Summary: "none", Severity: "warning"}}),
 		},
-		{name: "no instance has started", commands: statetest.Base(), view: here(statetest.Noon), want: []string{"GroupDown/shop/"}},
+		{name: "no instance has started", commands: statetest.Base(), view: here(statetest.Noon), now: statetest.Noon.Add(4 * time.Second), want: []string{"GroupDown/shop/"}},
 		{name: "no instance with autonomy observe", commands: observed, view: here(statetest.Noon)},
 		{name: "all active instances have failed", commands: statetest.Serving(statetest.Failed()), view: here(statetest.Noon), want: []string{"GroupDown/shop/"}},
 		{name: "all probes of the active instance fail", commands: statetest.Serving(), view: probed([]forestall.NodeID{"n1"}, nil), want: []string{"GroupDown/shop/"}},

@@ -1,7 +1,6 @@
 package backend
 
 import (
-	"math"
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
@@ -50,9 +49,5 @@ func (b *Backend) CurrentSummary(a forestall.Alert) string {
 
 // Incident implements rpc.IncidentBackend.
 func (b *Backend) Incident(g forestall.Group, at time.Time) *forestallpb.GetIncidentResponse {
-	now := time.Now().UTC()
-	in := incident.Input{State: b.raft.State(), Group: g, Now: now, LeaderSince: b.evidence.ViewGroups(nil, now).Since}
-	in.Events, _ = b.replica.Events.List(0, "", "", math.MaxInt)
-	in.History = b.replica.History.QueryAll(string(g.Spec.ID), now, now.Sub(g.CreatedAt))
-	return incident.Find(in, at)
+	return incident.Find(b.replica.IncidentInputs()(g), at)
 }

@@ -7,13 +7,14 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/internal/problem"
+	"github.com/forestall/forestall/server/internal/served"
 )
 
 const (
 	// noticeable is the share of failed requests from which they are mentioned first.
 	noticeable = 0.01
-	// FailingShare is the share of failed requests that is a problem, if there are at least FewestFailed of them.
-	FailingShare, FewestFailed = 0.02, 5
+	// FewestFailed is how many requests must fail for served.FailingShare of them to be a problem.
+	FewestFailed = 5
 	// trafficSpan is how far back the rates of Input.Traffic reach.
 	trafficSpan = 10 * time.Second
 )
@@ -28,7 +29,7 @@ var interrupting = []forestall.OperationKind{
 func (k *group) unexplainedFailures() *problem.Problem {
 	failed := k.Traffic.GetErrors()
 	share := failed / max(k.Traffic.GetRequests(), 1e-9)
-	if share < FailingShare || failed*trafficSpan.Seconds() < FewestFailed || len(k.causes()) > 0 || k.fires(overloaded) || k.fires(writesWait) {
+	if share < served.FailingShare || failed*trafficSpan.Seconds() < FewestFailed || len(k.causes()) > 0 {
 		return nil
 	}
 	if slices.Contains(interrupting, k.op.Kind) && !k.awaitsOperator() {
@@ -59,17 +60,17 @@ func (k *group) clients() string {
 		return "the group is being deleted"
 	case k.Spec.Stopped():
 		return "the group is stopped, as its spec asks"
-	case k.unrouted && !k.down():
+	case k.unrouted && !k.Down():
 		return "no router is known to accept them"
-	case k.fires(writesWait) && !k.down():
+	case k.commitsWait() && !k.Down():
 		return "commits are blocked; reads are not affected"
 	case failed >= 0.995:
 		return fmt.Sprintf("all %s fail (%s)%s", what, rate, waiting)
-	case k.down() && k.faults[0].Kind == problem.CannotWrite, len(k.faults) > 0 && k.faults[0].Kind == problem.WritesFrozen:
+	case k.Down() && k.Faults[0].Kind == problem.CannotWrite, len(k.Faults) > 0 && k.Faults[0].Kind == problem.WritesFrozen:
 		return "writes fail; reads may still work"
 	case failed >= noticeable:
 		return fmt.Sprintf("%s of the %s fail (%s in all)%s", problem.Percent(failed), what, rate, waiting)
-	case k.down():
+	case k.Down():
 		return "no instance serves them" + waiting
 	case slices.ContainsFunc(k.risks, problem.Problem.AtLimit) && !isHTTP:
 		return "requests that need more than the limit allows probably fail; the routers do not see those errors"
@@ -77,11 +78,11 @@ func (k *group) clients() string {
 		return "served: " + rate + ", " + errorShare(failed) + k.rejections() + k.latency() + waiting
 	case t.GetRequests() > 0:
 		return "new connections succeed (" + rate + "); errors within them are not measured" + waiting
-	case k.serving == 0:
+	case k.Serving == 0:
 		return "no instance has started yet"
 	case waiting != "":
 		return "no request completes" + waiting
-	case len(k.faults) > 0:
+	case len(k.Faults) > 0:
 		return "not measured; no router has seen " + what + " recently"
 	}
 	return "the checks pass; no router has seen " + what + " recently"

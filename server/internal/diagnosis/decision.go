@@ -6,6 +6,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/internal/problem"
+	"github.com/forestall/forestall/server/internal/verdict"
 	"github.com/forestall/forestall/server/scheduler"
 )
 
@@ -22,9 +23,9 @@ func CauseOf(d *forestall.Decision) (cause problem.Problem, ok bool) {
 		if d.Operation != forestall.PreProvision || m.ID != d.Destination || m.Role != forestall.RoleStandby || m.Seen == nil || !m.StaleSince.IsZero() {
 			continue
 		}
-		fault, ok := FaultOf(&m.Resource, m.Seen, d.At)
+		fault, ok := verdict.FaultOf(&m.Resource, m.Seen, d.At)
 		if !ok && m.Tier == forestall.Hot && !m.Seen.Ready { // it may still store the log, but the planner has given up on it
-			fault, ok = notReady(&m.Resource, m.Seen), true
+			fault, ok = verdict.NotReady(&m.Resource, m.Seen), true
 		}
 		if fault.Subject = "standby " + fault.Subject; ok {
 			return fault, true
@@ -34,7 +35,7 @@ func CauseOf(d *forestall.Decision) (cause problem.Problem, ok bool) {
 		if m.ID != d.Source || m.Seen == nil {
 			continue
 		}
-		if fault, ok := FaultOf(&m.Resource, m.Seen, d.At); ok {
+		if fault, ok := verdict.FaultOf(&m.Resource, m.Seen, d.At); ok {
 			return fault, true
 		}
 		if s := m.Score; s != nil && d.ForGroup == "" && m.IsActive() && s.Permille >= 10*policy.PreProvision {

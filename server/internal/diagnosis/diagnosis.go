@@ -12,6 +12,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/problem"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/verdict"
 	"github.com/forestall/forestall/server/scheduler"
 )
 
@@ -55,36 +56,27 @@ type group struct {
 	resources []forestall.Resource
 	op        forestall.Operation // the one that runs or awaits approval, if any
 
-	active, serving int
-	faults          []problem.Problem   // of active instances, or else of the last one; those that do not serve come first
-	shared          *problem.Problem    // the likely cause of all faults, if that is outside the instances
-	failure         *problem.Problem    // of the last attempt to start an instance, if there has been no success since
-	failedStart     forestall.Operation // that attempt
-	risks           []problem.Problem
-	routes          []problem.Problem // of its routers
-	loop, repaired  *problem.Problem  // see findRecentRepairs
-	unexplained     *problem.Problem  // failed requests, if there is no other problem that clients notice
-	unrouted        bool              // no router is known to work
+	verdict.Verdict
+	failure        *problem.Problem // describes FailedStart
+	risks          []problem.Problem
+	routes         []problem.Problem // of its routers
+	loop, repaired *problem.Problem  // see findRecentRepairs
+	unexplained    *problem.Problem  // failed requests, if there is no other problem that clients notice
+	unrouted       bool              // no router is known to work
 
 	statuses map[forestall.NodeID]forestall.RouterStatus // see routerStatuses
 }
 
-func read(in Input, g forestall.Group) *group {
+func examine(in Input, g forestall.Group) *group {
 	k := &group{Input: in, Group: g, id: g.Spec.ID, policy: g.Spec.WithDefaults().Policy, resources: in.State.ResourcesOf(g.Spec.ID)}
 	if op, ok := in.State.Operation(g.Operation); ok && !op.State.Final() {
 		k.op = op
 	}
+	if scheduler.IsUpkeep(&k.Decision) { // its guards and its recommendation do not concern a fault
+		k.Decision = forestall.Decision{}
+	}
 	if k.shouldServe() {
 		k.findFaults()
-	}
-	return k
-}
-
-// examine is read, with the causes that lie outside the group's instances.
-func examine(in Input, g forestall.Group) *group {
-	k := read(in, g)
-	if k.shouldServe() {
-		k.shared = k.sharedCause()
 		k.findRouteFaults()
 	}
 	return k
@@ -104,14 +96,14 @@ func Of(in Input, g forestall.Group) *forestallpb.Diagnosis {
 		}
 	}
 	severity := warning
-	if k.down() || k.unrouted || k.unexplained != nil && k.unexplained.Share >= 0.5 {
+	if k.Critical() || k.unrouted || k.unexplained != nil && k.unexplained.Share >= 0.5 {
 		severity = critical
 	}
 	add(severity, k.causes()...)
 	alerts := k.otherAlerts()
 	for _, a := range alerts {
 		if a.Severity == critical {
-			add(k.severityOf(a), alertProblem(a))
+			add(warning, alertProblem(a))
 		}
 	}
 	add(warning, k.risks...)
@@ -151,5 +143,4 @@ func message(p problem.Problem, now time.Time) *forestallpb.Problem {
 
 func (k *group) shouldServe() bool { return !k.Deleting && !k.Spec.Stopped() }
 
-// down reports whether the group should serve, and none of its instances does.
-func (k *group) down() bool { return k.serving == 0 && len(k.faults) > 0 }
+func (k *group) commitsWait() bool { return k.CommitsWait.Kind != "" }

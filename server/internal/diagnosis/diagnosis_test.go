@@ -12,6 +12,7 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/facts"
 	"github.com/forestall/forestall/server/internal/statetest"
+	"github.com/forestall/forestall/server/internal/verdict"
 	"github.com/forestall/forestall/server/scheduler"
 )
 
@@ -130,7 +131,7 @@ func TestLongLockWaitIsReportedWithoutARepair(t *testing.T) {
 	in, g := shop(t)
 	wait := forestall.Evidence{Signal: "connections.blocked_for.level", Value: 1, Measure: 80, At: now}
 	in.Evidence = evidence{items: []forestall.Evidence{wait}}
-	want(t, in, g, `^warning\n.*lock-wait: shop-1 .* 80 s .*only reports[^\n]*\nend the transaction[^\n]* -> $`)
+	want(t, in, g, `^warning\n.*lock-wait: shop-1 .* 80 s .*keeps measuring[^\n]*\nend the transaction[^\n]* -> $`)
 	wait.At = now.Add(-time.Minute)
 	in.Evidence = evidence{items: []forestall.Evidence{wait}}
 	want(t, in, g, `^\n`)
@@ -153,7 +154,7 @@ func TestStoppedGroupHasNoProblem(t *testing.T) {
 func TestStandbyThatReportsReadyButReceivesNothingIsAFault(t *testing.T) {
 	standby := forestall.Resource{ID: "db-2", Role: forestall.RoleStandby, Phase: forestall.Steady, Health: forestall.Healthy, Tier: forestall.Hot}
 	seen := facts.Observation{At: now, Running: "yes", Ready: true, Stalled: true}
-	if fault, _ := FaultOf(&standby, &seen, now); !strings.Contains(fault.Sentence(now), "stopped receiving") {
+	if fault, _ := verdict.FaultOf(&standby, &seen, now); !strings.Contains(fault.Sentence(now), "stopped receiving") {
 		t.Errorf("got %+v", fault)
 	}
 }
@@ -225,7 +226,7 @@ func TestLimitThatIsReachedExplainsAnOverload(t *testing.T) {
 func TestHostOfAnInstanceThatHasJustRestartedIsNotCalledSilent(t *testing.T) {
 	r := forestall.Resource{ID: "shop-1", Role: forestall.RoleServing, Phase: forestall.Steady, Health: forestall.Unknown}
 	for running, silent := range map[string]bool{"yes": false, "unknown": true} {
-		if _, ok := FaultOf(&r, &facts.Observation{At: now, Running: running}, now); ok != silent {
+		if _, ok := verdict.FaultOf(&r, &facts.Observation{At: now, Running: running}, now); ok != silent {
 			t.Errorf("running is %s: has a fault: %t", running, ok)
 		}
 	}
@@ -287,5 +288,29 @@ run forestall group failover shop --accept-data-loss to keep that data[^
 		in.View.Seen["shop-1"] = facts.Observation{At: now, Running: "no"}
 		in.View.Seen["shop-2"] = facts.Observation{At: now, Running: "yes"}
 		want(t, in, g, pattern)
+	}
+}
+
+func TestStandbyThatMayHaveLostWritesInACrashBlocksTheFailover(t *testing.T) {
+	standby := forestall.Resource{ID: "db-2", Role: forestall.RoleStandby, Phase: forestall.Steady, Health: forestall.Healthy}
+	for crashed, want := range map[bool]facts.LossKind{false: facts.LossNone, true: facts.LossUnproven} {
+		c := facts.CopyOf(&standby, true, &facts.Observation{At: now, Running: "yes", PositionLost: crashed}, now)
+		can := forestall.Capabilities{HoldsData: true}
+		can.Sync.Standbys = 1
+		held := forestall.SyncSet{K: 1, Members: []forestall.ResourceID{"db-2"}}
+		loss := facts.LossOf(facts.Promotion{Can: &can, Candidate: c, Members: []facts.Copy{c}, Held: held})
+		if loss.Kind != want || strings.Contains(loss.Why, "db-2 may have lost writes in a crash") != crashed {
+			t.Errorf("crashed: %t, but the loss is %+v", crashed, loss)
+		}
+	}
+}
+
+func TestLogOfAHostThatIsOffIsNoNextStep(t *testing.T) {
+	in, g := shop(t, statetest.Failed())
+	in.View.Seen["shop-1"], in.View.Nodes["n1"] = facts.Observation{At: now, HostOff: true, Silent: true}, scheduler.NodeObservation{}
+	k := examine(in, g)
+	k.failure = new(FailedOperation(forestall.Operation{Kind: forestall.Failover, Source: "shop-1", Error: "no standby can be promoted"}))
+	if steps := k.nextSteps(); len(steps) == 0 || steps[0].GetText() != "bring n1 back" {
+		t.Errorf("steps: %v", steps)
 	}
 }

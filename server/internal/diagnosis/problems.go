@@ -4,119 +4,62 @@ import (
 	"cmp"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/internal/problem"
-	"github.com/forestall/forestall/server/fsm"
-	"github.com/forestall/forestall/server/internal/facts"
-	"github.com/forestall/forestall/server/operation"
+	"github.com/forestall/forestall/server/internal/verdict"
 )
 
-// Names of alerts.
-const (
-	groupDown      = "GroupDown"
-	writesWait     = "WritesWait"
-	noStandbyReady = "NoStandbyReady"
-	routeNotServed = "RouteNotServed"
-	overloaded     = "GroupOverloaded"
-)
+const noStandbyReady = "NoStandbyReady"
 
 // restated lists the alerts that only repeat a part of the diagnosis.
-var restated = []string{groupDown, "InstanceUnhealthy", "Recommendation", "ApprovalWanted", "FailureNotAverted", "GroupUnprotected", routeNotServed}
+var restated = []string{
+	"GroupDown", "GroupOverloaded", "WritesWait", "InstanceUnhealthy", "Recommendation", "ApprovalWanted", "FailureNotAverted",
+	"GroupUnprotected", "RouteNotServed",
+}
 
 // limitAlerts lists the alerts about a limit or a date, the most urgent last.
 var limitAlerts = []string{"NearlyFull", "LimitForecast", "LimitImminent"}
 
-// findFaults sets the group's faults and risks.
+// findFaults copies the verdict, and adds the lesser troubles and the risks of the instances that work.
 func (k *group) findFaults() {
-	var lesser []problem.Problem
-	var restarting *forestall.Resource
-	for i := range k.resources {
-		r := &k.resources[i]
-		seen := k.View.Seen[r.ID]
-		if seen.StandsIn {
-			k.serving++
-		}
-		if !r.IsActive() || r.Stopped && k.op.ID != "" {
+	k.Verdict = verdict.Judge(verdict.Input{State: k.State, Seen: k.View.Seen, Now: k.Now}, k.Group)
+	if k.FailedStart.ID != "" {
+		k.failure = new(FailedOperation(k.FailedStart))
+	}
+	for _, m := range k.Members {
+		if k.Evidence == nil || m.Fault.Kind != "" && m.Fault.Kind != problem.WritesFrozen { // its score would only repeat the fault
 			continue
 		}
-		if fsm.Restarting(k.op) == r.ID && r.Health != forestall.HealthFailed {
-			restarting = r
-			continue
+		if wait, ok := lockWait(k.Evidence, m.Resource, k.Spec.Tolerance(), k.Now); ok {
+			k.Faults = append(k.Faults, wait)
 		}
-		k.active++
-		switch serves, fault := activeFault(r, &seen, k.Now); {
-		case !serves:
-			k.faults = append(k.faults, fault)
-		case fault.Kind != "" && fault.Kind != problem.WritesFrozen: // its score would only repeat the fault
-			k.serving, lesser = k.serving+1, append(lesser, fault)
-		default:
-			if fault.Kind != "" {
-				lesser = append(lesser, fault)
-			}
-			k.serving++
-			if k.Evidence == nil {
-				continue
-			}
-			if wait, ok := lockWait(k.Evidence, r, k.Spec.Tolerance(), k.Now); ok {
-				lesser = append(lesser, wait)
-			}
-			if risk, ok := Risk(k.Evidence, r, k.policy, k.Now); ok {
-				k.risks = append(k.risks, risk)
-			} else if avoided, ok := k.avoidance(r); ok {
-				lesser = append(lesser, avoided)
-			}
+		if risk, ok := Risk(k.Evidence, m.Resource, k.policy, k.Now); ok {
+			k.risks = append(k.risks, risk)
+		} else if avoided, ok := k.avoidance(m.Resource); ok {
+			k.Faults = append(k.Faults, avoided)
 		}
 	}
-	if restarting != nil && k.serving == 0 && k.Now.Sub(operation.StepStart(k.op)) > slowStep { // its planned pause has become an outage
-		if serves, fault := activeFault(restarting, new(k.View.Seen[restarting.ID]), k.Now); !serves {
-			k.active, k.faults = k.active+1, append(k.faults, fault)
-		}
-	}
-	k.faults = append(k.faults, lesser...)
-	if k.serving < k.Spec.WithDefaults().Instances {
-		if op, failed := k.lastFailedStart(); failed {
-			k.failure, k.failedStart = new(FailedOperation(op)), op
-		}
-	}
-	if k.active == 0 && k.serving == 0 && (len(k.Route.Endpoints) > 0 && !isPlanned(k.op) || k.failure != nil) {
-		k.faults = append(k.faults, k.lastFailure())
-	}
+	k.Cause = cmp.Or(k.Cause, k.commonality())
 }
 
-// isPlanned reports whether op stops an instance that works.
-func isPlanned(op forestall.Operation) bool {
-	return op.ID != "" && !op.Escalated && op.Kind != forestall.Failover && op.Kind != forestall.Restart && op.Kind != forestall.PreProvision
-}
-
-// lastFailure returns the fault of the resource that failed last, for a group without an active instance.
-func (k *group) lastFailure() problem.Problem {
-	var last *forestall.Resource
-	for i := range k.resources {
-		r := &k.resources[i]
-		if r.Health == forestall.HealthFailed && (last == nil || r.ID == k.op.Source || last.ID != k.op.Source && r.HealthSince.After(last.HealthSince)) {
-			last = r
+// commonality returns a limit that explains the worst fault, or that all instances have the same one.
+func (k *group) commonality() problem.Problem {
+	other := func(p problem.Problem) bool {
+		return p.Kind != problem.LosesWork && (p.Kind != problem.ProbeFails || p.Failure != forestall.ProbeWrongResponse && p.Failure != forestall.ProbeBusy)
+	}
+	if len(k.Faults) == 0 || slices.ContainsFunc(k.Faults, other) {
+		return problem.Problem{}
+	}
+	if first := k.Faults[0]; k.Evidence != nil && (first.Cause == problem.ByLoad || first.Failure == forestall.ProbeBusy) {
+		if limit, ok := exhausted(k.Evidence, forestall.ResourceID(first.Subject), k.Now); ok {
+			return limit
 		}
 	}
-	if last == nil {
-		return problem.Problem{Kind: problem.NoInstance, Subject: string(k.id)}
+	if len(k.Faults) > 1 && len(k.Faults) == len(k.Members) && k.Faults[0].Cause != problem.ByProbe {
+		return problem.Problem{Kind: problem.SameFault, Subject: string(k.id), Value: float64(len(k.Members))}
 	}
-	seen := k.View.Seen[last.ID]
-	return facts.FailureOf(last, &seen, k.Now)
-}
-
-// lastFailedStart returns the latest attempt to give the group an instance. failed is false if that has succeeded, or
-// belongs to an earlier incident.
-func (k *group) lastFailedStart() (last forestall.Operation, failed bool) {
-	for op := range k.State.History(k.id) {
-		starts := op.Kind == forestall.Restart || op.Kind == forestall.Failover || op.Kind == forestall.PreProvision || op.Kind == forestall.StartVM
-		if starts && op.State.Final() && op.State != forestall.Cancelled {
-			last = op
-		}
-	}
-	earlier := len(k.faults) > 0 && k.faults[0].Since.Sub(last.EndedAt) > time.Minute
-	return last, last.Error != "" && last.State != forestall.Succeeded && last.Code == "" && !earlier
+	return problem.Problem{}
 }
 
 // FailedOperation describes an operation that has failed or was rolled back.
@@ -135,44 +78,19 @@ func FailedOperation(op forestall.Operation) problem.Problem {
 	return p
 }
 
-// sharedCause returns a cause that no repair of an instance would remove, or nil.
-func (k *group) sharedCause() *problem.Problem {
-	responds := func(p problem.Problem) bool {
-		return p.Kind == problem.LosesWork || p.Kind == problem.ProbeFails && (p.Failure == forestall.ProbeWrongResponse || p.Failure == forestall.ProbeBusy)
-	}
-	if len(k.faults) == 0 || slices.ContainsFunc(k.faults, func(p problem.Problem) bool { return !responds(p) }) {
-		return nil
-	}
-	for _, id := range k.Spec.DependsOn {
-		g, known := k.State.Group(id)
-		blocked, _ := k.State.Alert(forestall.Alert{Name: writesWait, Group: id}.Key())
-		if dependency := read(k.Input, g); known && dependency.down() {
-			return &problem.Problem{Kind: problem.DependencyDown, Subject: string(id), Since: dependency.faults[0].Since}
-		} else if known && (g.Spec.Stopped() || blocked.Name != "" && blocked.Ended.IsZero()) {
-			return &problem.Problem{Kind: problem.DependencyDown, Subject: string(id), Since: blocked.Since}
-		}
-	}
-	if first := k.faults[0]; k.Evidence != nil && (first.Cause == problem.ByLoad || first.Failure == forestall.ProbeBusy) {
-		if limit, ok := exhausted(k.Evidence, forestall.ResourceID(first.Subject), k.Now); ok {
-			return &limit
-		}
-	}
-	if len(k.faults) > 1 && len(k.faults) == k.active && k.faults[0].Cause != problem.ByProbe {
-		return &problem.Problem{Kind: problem.SameFault, Subject: string(k.id), Value: float64(k.active)}
-	}
-	return nil
-}
-
 // causes returns the faults that affect the clients. Output that an earlier one shows is not repeated.
 func (k *group) causes() (all []problem.Problem) {
-	if k.shared != nil {
-		all = append(all, *k.shared)
+	if first := cmp.Or(k.Cause, k.Overload); first.Kind != "" {
+		all = append(all, first)
 	}
-	for _, p := range k.faults {
+	for _, p := range k.Faults {
 		if k.failure != nil && k.failure.Output() != "" && p.Kind == problem.Exited {
 			p.Detail = ""
 		}
 		all = append(all, p)
+	}
+	if k.commitsWait() {
+		all = append(all, k.CommitsWait)
 	}
 	for _, p := range []*problem.Problem{k.failure, k.loop, k.unexplained} {
 		if p != nil {
@@ -186,9 +104,9 @@ func (k *group) causes() (all []problem.Problem) {
 func (k *group) standbyFaults() (all []problem.Problem) {
 	for i := range k.resources {
 		r, seen := &k.resources[i], k.View.Seen[k.resources[i].ID]
-		if fault, ok := FaultOf(r, &seen, k.Now); ok && !r.IsActive() && k.shouldServe() &&
-			!(k.down() && (fault.Kind == problem.NotReady || fault.Kind == problem.ProbeFails)) &&
-			!slices.ContainsFunc(k.faults, func(p problem.Problem) bool { return p.Subject == fault.Subject }) {
+		if fault, ok := verdict.FaultOf(r, &seen, k.Now); ok && !r.IsActive() && k.shouldServe() &&
+			!(k.Down() && (fault.Kind == problem.NotReady || fault.Kind == problem.ProbeFails)) &&
+			!slices.ContainsFunc(k.Faults, func(p problem.Problem) bool { return p.Subject == fault.Subject }) {
 			fault.Subject = "standby " + fault.Subject
 			all = append(all, fault)
 		}
@@ -205,9 +123,9 @@ func (k *group) otherAlerts() []forestall.Alert {
 	return slices.DeleteFunc(slices.Clone(k.Alerts), func(a forestall.Alert) bool {
 		switch a.Name {
 		case noStandbyReady:
-			return k.down() || k.fires(writesWait)
+			return k.Down() || k.commitsWait()
 		case "SeriesMissing":
-			return k.down()
+			return k.Down()
 		case "LimitForecast", "LimitImminent", "NearlyFull": // one limit is shown once, and with one probability
 			atRisk := func(p problem.Problem) bool { return strings.HasPrefix(p.Subject+"/"+p.Name, a.Subject+".") }
 			urgent := func(b forestall.Alert) bool {
@@ -217,14 +135,6 @@ func (k *group) otherAlerts() []forestall.Alert {
 		}
 		return slices.Contains(restated, a.Name)
 	})
-}
-
-// severityOf returns critical only for an alert about the service that clients get.
-func (k *group) severityOf(a forestall.Alert) string {
-	if a.Name == writesWait || a.Name == overloaded {
-		return critical
-	}
-	return warning
 }
 
 func alertProblem(a forestall.Alert) problem.Problem {

@@ -25,8 +25,8 @@ func repairable(p problem.Problem) bool {
 // an operator right now, so the first command works.
 func (k *group) repairs() (all []*step) {
 	fault := problem.Problem{Kind: problem.NoInstance}
-	if len(k.faults) > 0 {
-		fault = k.faults[0]
+	if len(k.Faults) > 0 {
+		fault = k.Faults[0]
 	}
 	source, _ := k.State.Resource(forestall.ResourceID(fault.Subject))
 	if !source.IsActive() {

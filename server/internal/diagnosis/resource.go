@@ -7,20 +7,8 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/internal/problem"
 	"github.com/forestall/forestall/server/internal/facts"
+	"github.com/forestall/forestall/server/internal/verdict"
 )
-
-// activeFault is facts.Serves, which also reports an agent's silence.
-func activeFault(r *forestall.Resource, seen *facts.Observation, now time.Time) (serves bool, fault problem.Problem) {
-	serves, fault = facts.Serves(r, seen, now)
-	unobserved := facts.ConditionOf(r, false, seen, now).Process == facts.ProcessUnknown
-	if fault.Kind == "" && (seen.Silent || unobserved && r.Health == forestall.Unknown && !r.Stopped && r.Phase == forestall.Steady) {
-		fault = problem.Problem{Kind: problem.NotReporting, Subject: string(r.ID), Node: string(r.Node)}
-		if r.Health == forestall.Unknown {
-			fault.Since = r.HealthSince
-		}
-	}
-	return serves, fault
-}
 
 // Risk returns the forecast for r if its Failure Score calls for a standby, or has done so and is not yet clear.
 func Risk(evidence Evidence, r *forestall.Resource, policy forestall.Policy, now time.Time) (p problem.Problem, ok bool) {
@@ -48,33 +36,9 @@ func Risk(evidence Evidence, r *forestall.Resource, policy forestall.Policy, now
 	return p, true
 }
 
-// FaultOf returns the current fault of any resource. ok is false if it has none.
-func FaultOf(r *forestall.Resource, seen *facts.Observation, now time.Time) (fault problem.Problem, ok bool) {
-	is := facts.ConditionOf(r, false, seen, now)
-	switch {
-	case r.Stopped, r.Phase == forestall.Retiring:
-	case r.IsActive():
-		_, fault = activeFault(r, seen, now)
-	case r.Role != forestall.RoleStandby:
-	case r.Health == forestall.HealthFailed, is.Silent && r.Claim == "", r.Phase == forestall.Steady && r.Tier == forestall.Hot && is.Failing():
-		fault = facts.FailureOf(r, seen, now)
-	case is.Replication == facts.Stalled:
-		fault = problem.Problem{Kind: problem.NotReady, Subject: string(r.ID), Node: string(r.Node), Note: "it has stopped receiving the primary's log"}
-	case r.Claim == "" && is.Observed && !is.Ready && r.Tier == forestall.Hot && is.Replication == facts.NotReplicating:
-		fault = notReady(r, seen)
-	}
-	return fault, fault.Kind != ""
-}
-
-func notReady(r *forestall.Resource, seen *facts.Observation) problem.Problem {
-	return problem.Problem{
-		Kind: problem.NotReady, Subject: string(r.ID), Node: string(r.Node), Since: seen.ReadyAt, Note: problem.Gist(seen.Why), Detail: seen.Why,
-	}
-}
-
 // Reason returns why r is unhealthy, with current values. The stored reason has those of the last change of its state.
 func Reason(evidence Evidence, r *forestall.Resource, seen *facts.Observation, policy forestall.Policy, now time.Time) string {
-	if fault, ok := FaultOf(r, seen, now); ok && fault.Kind != problem.Failed {
+	if fault, ok := verdict.FaultOf(r, seen, now); ok && fault.Kind != problem.Failed {
 		return fault.Headline(now)
 	}
 	if r.Health != forestall.HealthDegraded || r.Phase != forestall.Steady {

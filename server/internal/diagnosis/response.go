@@ -3,6 +3,7 @@ package diagnosis
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -13,12 +14,12 @@ import (
 	"github.com/forestall/forestall/server/scheduler"
 )
 
-const onlyReports = "it only reports this, because a restart or a move is not known to help"
+const onlyReports = "it keeps measuring, because a restart or a move is not known to help yet"
 
 func (k *group) awaitsOperator() bool { return k.op.ID != "" && operation.AwaitsOperator(k.op, k.Now) }
 
 // troubled reports whether an active instance has a fault or a risk, or is missing.
-func (k *group) troubled() bool { return len(k.faults)+len(k.risks) > 0 || k.failure != nil }
+func (k *group) troubled() bool { return len(k.Faults)+len(k.risks) > 0 || k.failure != nil }
 
 // blocker returns the guard that keeps the planner from acting, other than the autonomy. A low score blocks nothing.
 func (k *group) blocker() *forestall.Guard {
@@ -47,7 +48,7 @@ func (k *group) response() string {
 		return k.progress()
 	case k.Recovery != nil:
 		return "nothing: automation is suspended after a restore of the cluster state"
-	case !k.troubled() && !k.fires(writesWait) && !k.fires(noStandbyReady) && len(k.standbyFaults()) == 0:
+	case !k.troubled() && !k.commitsWait() && !k.fires(noStandbyReady) && len(k.standbyFaults()) == 0:
 		return k.whileIdle()
 	case d.Operation != "":
 		return "it is about to start " + article(problem.Noun(d.Operation))
@@ -61,9 +62,9 @@ func (k *group) response() string {
 		return "it keeps trying to start an instance, with growing delays"
 	case blocker != nil && blocker.Name == "retry":
 		return "it will try again (" + blocker.Value + ")"
-	case k.shared != nil:
-		return "nothing, because a restart or a move would not help"
-	case blocker != nil && blocker.Name != "cause" && (len(k.faults) == 0 || !d.Predictive):
+	case d.Class == scheduler.ClassDependency:
+		return "nothing until " + cmp.Or(k.Cause.Subject, "its dependency") + " serves again, because a restart or a move would not help"
+	case blocker != nil && blocker.Name != "cause" && (len(k.Faults) == 0 || !d.Predictive):
 		return fmt.Sprintf("it cannot act: %s (guard %s)", blocker.Value, blocker.Name)
 	}
 	return k.waiting()
@@ -72,7 +73,7 @@ func (k *group) response() string {
 // retries reports whether the planner is between two attempts to start an instance. While a group is down, those are
 // at most 30 s apart.
 func (k *group) retries() bool {
-	return k.failure != nil && k.failedStart.RequestedBy == fsm.ActorPlanner &&
+	return k.failure != nil && k.FailedStart.RequestedBy == fsm.ActorPlanner &&
 		k.Now.Sub(k.failure.Since) < time.Minute && problem.Recommended(&k.Decision) == ""
 }
 
@@ -95,7 +96,7 @@ func (k *group) waiting() string {
 	if blocker := k.blocker(); blocker != nil && blocker.Name == "cause" {
 		class = blocker.Value
 	}
-	if len(k.faults) > 0 && (class == "too-late" || class == "prediction-off") { // these are about a failure that is still ahead
+	if len(k.Faults) > 0 && slices.Contains([]string{"too-late", "prediction-off", "path", "sensor"}, class) { // these are about a failure that is still ahead
 		class = ""
 	}
 	switch class {
@@ -112,23 +113,23 @@ func (k *group) waiting() string {
 	case "failed-no-standby", "no-carrier":
 		return "nothing, because it has no standby and cannot start one"
 	}
-	if len(k.faults) == 0 && len(k.risks) > 0 {
+	if len(k.Faults) == 0 && len(k.risks) > 0 {
 		acts := map[forestall.Autonomy]string{forestall.Auto: "moves the group", forestall.Approve: "proposes a move"}
 		return fmt.Sprintf("it watches the Failure Score; at %d it %s, if a standby is ready", k.policy.Activate,
 			cmp.Or(acts[cmp.Or(k.policy.AutonomyFor[forestall.Switchover], k.policy.Autonomy)], "only recommends a move"))
 	}
-	for _, f := range k.faults {
+	for _, f := range k.Faults {
 		if r, _ := k.State.Resource(forestall.ResourceID(f.Subject)); r.Health == forestall.HealthFailed {
-			return "nothing; forestall explain " + string(k.id) + " gives the reason"
+			return "it waits before the next repair; forestall explain " + string(k.id) + " gives the reason"
 		}
 	}
-	if len(k.faults) == 0 {
+	if len(k.Faults) == 0 {
 		return "it waits for a standby to recover"
 	}
-	if k.faults[0].Kind == problem.Avoided {
+	if k.Faults[0].Kind == problem.Avoided {
 		return "it sends the clients to the other instances"
 	}
-	if !repairable(k.faults[0]) {
+	if !repairable(k.Faults[0]) || k.Cause.Kind != "" {
 		return onlyReports
 	}
 	return "it does not count the instance as failed yet, and waits for more evidence"

@@ -45,22 +45,24 @@ func (k *group) nextSteps() []*step {
 	case k.failure != nil:
 		all = k.afterFailedStart()
 	case k.op.ID != "" && k.op.Kind != forestall.Drill && k.op.Kind != forestall.Rollout:
-		if k.Now.Sub(operation.StepStart(k.op)) > k.Spec.Tolerance()+slowStep && k.down() {
+		if k.Now.Sub(operation.StepStart(k.op)) > k.Spec.Tolerance()+slowStep && k.Down() {
 			text := "see why the " + problem.Noun(k.op.Kind) + " is waiting"
 			all = append(all, describeOperation(text, k.op.ID))
 		}
-	case k.shared != nil && k.shared.Kind == problem.DependencyDown:
-		id := k.shared.Subject
-		all = append(all, &step{Text: "restore " + id + " first", Command: "forestall group describe " + id, Action: "describe", Subject: id})
-	case k.shared != nil && k.shared.AtLimit():
+	case k.Cause.Kind == problem.DependencyDown:
+		id := k.Cause.Subject
+		all = append(all, &step{Text: k.Cause.Advice(), Command: "forestall group describe " + id, Action: "describe", Subject: id})
+	case k.Cause.AtLimit():
 		all = append(all, k.stopCulprit())
-	case k.shared != nil:
-		all = append(all, k.readLog(k.shared.Advice(), ""))
-	case k.unrouted && !k.down():
+	case cmp.Or(k.Cause, k.Overload).Kind == problem.Overloaded && (k.Cause.Kind != "" || !k.Down()):
+		all = append(all, &step{Text: k.Overload.Advice()})
+	case k.Cause.Kind != "":
+		all = append(all, k.readLog(k.Cause.Advice(), ""))
+	case k.unrouted && !k.Down():
 		all = append(all, &step{Text: k.routes[0].Advice()})
-	case len(k.faults) > 0 && !repairable(k.faults[0]):
+	case len(k.Faults) > 0 && !repairable(k.Faults[0]):
 		all = append(k.limitSteps(), k.repairs()...)
-	case len(k.faults) > 0:
+	case len(k.Faults) > 0:
 		all = k.repairs()
 	case len(k.risks) > 0:
 		all = k.preventions()
@@ -78,16 +80,20 @@ func (k *group) nextSteps() []*step {
 func (k *group) afterFailedStart() []*step {
 	const text = "fix what keeps it from starting"
 	fix := k.readLog(text+"; its log should show that", k.failure.Subject)
-	if _, kept := k.State.Resource(forestall.ResourceID(k.failure.Subject)); !kept { // nor is its log
+	r, kept := k.State.Resource(forestall.ResourceID(k.failure.Subject))
+	if kept && !k.View.Nodes[r.Node].Connected && len(k.Faults) > 0 { // its log cannot be read
+		return k.repairs()
+	}
+	if !kept { // nor is its log
 		fix = &step{Text: text + "; the details have the full error", Command: "forestall group describe " + string(k.id) + " --verbose"}
 	}
 	var repairs []*step
-	if k.op.ID == "" && len(k.faults) > 0 {
+	if k.op.ID == "" && len(k.Faults) > 0 {
 		repairs = slices.DeleteFunc(k.repairs(), func(s *step) bool { return s.GetAction() == "logs" })
 	}
 	others := []string{string(forestall.Failover), string(forestall.Switchover)}
 	switch {
-	case len(repairs) > 0 && slices.Contains(others, repairs[0].GetAction()) && k.failedStart.Kind != forestall.Failover:
+	case len(repairs) > 0 && slices.Contains(others, repairs[0].GetAction()) && k.FailedStart.Kind != forestall.Failover:
 		return slices.Insert(repairs, 1, fix)
 	case k.retries():
 		return []*step{fix}
@@ -134,7 +140,7 @@ func (k *group) start(kind forestall.OperationKind, d *forestall.Decision) *step
 	default:
 		s.Text, s.Action = "restart "+string(d.Source), string(forestall.Restart)
 	}
-	if d.Source != "" && (k.active > 1 || kind == forestall.RollingRestart) {
+	if d.Source != "" && (len(k.Members) > 1 || kind == forestall.RollingRestart) {
 		s.Command += " --from " + string(d.Source)
 	}
 	return s
@@ -208,6 +214,11 @@ func (k *group) standbyReady() bool {
 
 // housekeeping returns the steps for a group whose active instances have neither a fault nor a risk.
 func (k *group) housekeeping() (all []*step) {
+	for _, r := range k.resources {
+		if r.Repair.Remedy != "" && r.Phase != forestall.Retiring {
+			all = append(all, &step{Text: r.Repair.Remedy, Subject: string(r.ID)})
+		}
+	}
 	for _, fault := range k.standbyFaults() {
 		if advice := fault.Advice(); advice != "" {
 			all = append(all, &step{Text: advice})
@@ -219,7 +230,7 @@ func (k *group) housekeeping() (all []*step) {
 			all = append(all, k.readLog("find the cause in the standby's log", string(id)))
 		}
 	}
-	lacksStandby := k.fires(writesWait) || k.fires(noStandbyReady) || len(all) > 0
+	lacksStandby := k.commitsWait() || k.fires(noStandbyReady) || len(all) > 0
 	switch blocker := k.blocker(); {
 	case !lacksStandby:
 	case problem.Recommended(&k.Decision) != "":
@@ -227,7 +238,7 @@ func (k *group) housekeeping() (all []*step) {
 	case blocker != nil && blocker.Name != "retry":
 		all = append(all, k.unblock(blocker))
 	}
-	if k.fires(writesWait) {
+	if k.commitsWait() {
 		all = append(all, &step{Text: "to commit without a standby, at the risk of losing writes, change sync_policy in the spec", Guard: "synchrony"})
 	}
 	if len(k.routes) > 0 {
@@ -235,7 +246,7 @@ func (k *group) housekeeping() (all []*step) {
 	}
 	all = append(all, k.limitSteps()...)
 	if _, undone := k.rolledBack(); undone && len(all) == 0 {
-		all = append(all, describeOperation("read why, and fix the release before you roll it out again", k.State.LatestRollout(k.id).ID))
+		all = append(all, describeOperation("read why it was rolled back before you roll it out again", k.State.LatestRollout(k.id).ID))
 	}
 	if k.repaired != nil && len(all) == 0 {
 		all = append(all, &step{Text: "look for the cause of that fault in the timeline", Command: "forestall incident " + string(k.id)})

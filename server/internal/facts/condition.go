@@ -27,8 +27,8 @@ type Condition struct {
 	Process     Process
 	Reach       Reach
 	Replication Replication
-	// Behind and RolledBack are those of Observation.
-	Behind, RolledBack bool
+	// Behind, RolledBack and PositionLost are those of Observation.
+	Behind, RolledBack, PositionLost bool
 	// Paused is why a VM is paused, or empty.
 	Paused forestall.PauseCause
 }
@@ -80,7 +80,7 @@ func ConditionOf(r *forestall.Resource, holdsData bool, seen *Observation, now t
 	}
 	c := Condition{Observed: true, Silent: seen.Silent, Ready: seen.Ready, Process: processOf(r, holdsData, seen), Reach: reachOf(seen)}
 	if r.Role == forestall.RoleStandby {
-		c.Replication, c.Behind, c.RolledBack = replicationOf(seen), seen.Behind, seen.RolledBack
+		c.Replication, c.Behind, c.RolledBack, c.PositionLost = replicationOf(seen), seen.Behind, seen.RolledBack, seen.PositionLost
 	}
 	erring := c.Reach == Overloaded && !seen.ErrorsSince.IsZero() && now.Sub(seen.ErrorsSince) >= ConfirmFor
 	c.Losing = r.IsActive() && !c.Down() && c.Reach <= Overloaded && !seen.Service.DueSince.IsZero()

@@ -11,7 +11,7 @@ import (
 // FailureOf returns what the evidence shows about a resource that has failed or does not respond.
 func FailureOf(r *forestall.Resource, seen *Observation, now time.Time) problem.Problem {
 	is, kind := ConditionOf(r, false, seen, now), problem.Failed
-	agentGone := is.Silent || is.Process == ProcessUnknown
+	agentGone := is.Silent || is.Process == ProcessUnknown && !seen.Unchecked
 	switch {
 	case seen.HostOff:
 		kind = problem.HostOff
@@ -36,11 +36,11 @@ func FailureOf(r *forestall.Resource, seen *Observation, now time.Time) problem.
 	case is.Runs() && is.Reach == Reachable:
 		kind = problem.Recovering
 	}
-	return faultAs(kind, r, seen)
+	return FaultAs(kind, r, seen)
 }
 
-// faultAs returns a fault of r with the values that its kind needs.
-func faultAs(kind problem.Kind, r *forestall.Resource, seen *Observation) problem.Problem {
+// FaultAs returns a fault of r with the values that its kind needs.
+func FaultAs(kind problem.Kind, r *forestall.Resource, seen *Observation) problem.Problem {
 	p := problem.Problem{Kind: kind, Subject: string(r.ID), Node: string(r.Node), Since: seen.FailingSince, Detail: seen.FailureWhy}
 	if r.Health != forestall.Healthy && (p.Since.IsZero() || r.HealthSince.Before(p.Since) && r.Health == forestall.HealthFailed) {
 		p.Since = r.HealthSince
@@ -65,6 +65,9 @@ func faultAs(kind problem.Kind, r *forestall.Resource, seen *Observation) proble
 		p.Name, p.Since, p.Detail = seen.FrozenBy, time.Time{}, ""
 	case problem.LosesWork:
 		p.Since, p.Share, p.Cause = cmp.Or(seen.Service.Since, p.Since), float64(seen.Service.Lost)/100, seen.Service.Cause
+		if p.Cause == ByRequest && !seen.Transfers { // the requests may wait for anything
+			p.Cause = problem.ByWaiting
+		}
 	case problem.Failed:
 		p.Note, p.Detail = problem.Gist(r.Reason), r.Reason
 	case problem.Recovering:

@@ -141,17 +141,24 @@ func synchronousLoss(p Promotion) Loss {
 	if !slices.Contains(p.Held.Members, p.Candidate.ID) {
 		return Loss{Kind: LossUnbounded, Why: string(p.Candidate.ID) + " is not confirmed to have all acknowledged writes", Remedy: "wait for a synchronous standby to catch up, or repair it"}
 	}
-	running := 0
+	running, crashed := 0, []forestall.ResourceID(nil)
 	for _, m := range p.Members {
-		if m.ID == p.Candidate.ID || m.Runs() && !p.rolledBack(m) && m.Phase != forestall.Retiring && slices.Contains(p.Held.Members, m.ID) {
+		switch {
+		case !slices.Contains(p.Held.Members, m.ID):
+		case m.PositionLost:
+			crashed = append(crashed, m.ID)
+		case m.ID == p.Candidate.ID, m.Runs() && !p.rolledBack(m) && m.Phase != forestall.Retiring:
 			running++
 		}
 	}
 	why := fmt.Sprintf("every acknowledged write is on %s; %d available, %d needed", p.Held, running, p.Held.Quorum())
-	if running < p.Held.Quorum() {
-		return Loss{Kind: LossUnproven, Why: why, Remedy: "bring another synchronous standby back"}
+	switch {
+	case running >= p.Held.Quorum():
+		return Loss{Why: why}
+	case crashed != nil:
+		return Loss{Kind: LossUnproven, Why: Names(crashed) + " may have lost writes in a crash", Remedy: "bring the primary back"}
 	}
-	return Loss{Why: why}
+	return Loss{Kind: LossUnproven, Why: why, Remedy: "bring another synchronous standby back"}
 }
 
 func asynchronousLoss(p Promotion) Loss {

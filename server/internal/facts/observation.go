@@ -55,8 +55,16 @@ type Observation struct {
 	Service Service `json:"service,omitzero"`
 	// ClientsServed is true if the routers' clients get their responses, despite a current or recent fault.
 	ClientsServed bool `json:"clients_served,omitempty"`
+	// Overload describes by how much the demand exceeds the capacity of its group. It is empty unless that was measured.
+	Overload string `json:"overload,omitempty"`
+	// AwaitedStandbys is the number of synchronous standbys for which a primary's commits wait in vain.
+	AwaitedStandbys int `json:"awaited_standbys,omitempty"`
+	// Unchecked is true if its agent reports, but cannot tell whether it runs.
+	Unchecked bool `json:"unchecked,omitempty"`
 	// Rejecting is true if it returns server errors for requests of a kind that it has never served.
 	Rejecting bool `json:"rejecting,omitempty"`
+	// DeclinesWrites is true if a database has recently rejected more statements, for reasons of its own, than it has completed writes.
+	DeclinesWrites bool `json:"declines_writes,omitempty"`
 	// StandsIn is true for a standby that has recently served diverted requests.
 	StandsIn bool `json:"stands_in,omitempty"`
 	// Inconclusive describes a probe or status check that cannot run. It is no evidence about the resource.
@@ -107,6 +115,8 @@ type Observation struct {
 	Behind bool `json:"behind,omitempty"`
 	// RolledBack is true if it is a standby that has less data than it had replayed before.
 	RolledBack bool `json:"rolled_back,omitempty"`
+	// PositionLost is true if it is a standby that crashed before it had flushed the commits that it acknowledged.
+	PositionLost bool `json:"position_lost,omitempty"`
 	// ReadOnly is true if the resource's agent reports that it is running as a standby.
 	ReadOnly bool `json:"read_only,omitempty"`
 	// Probed is the number of probe results that this leader has received since the

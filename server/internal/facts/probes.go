@@ -6,7 +6,7 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 )
 
-// Serves and ConditionOf tell whether a resource works. This file has the narrower questions about its probes, so
+// Package verdict and ConditionOf tell whether a resource works. This file has the narrower questions about its probes, so
 // that other packages need the lists of nodes only for their messages.
 
 // ShowsFault reports whether any probe, client or check has found a fault, however brief.

@@ -3,7 +3,6 @@ package facts
 import (
 	"time"
 
-	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/internal/problem"
 )
 
@@ -52,51 +51,5 @@ func (s Service) Describe() string {
 // LongestTransfer is how long a response that advances may block all other requests.
 const LongestTransfer = 5 * time.Minute
 
-// busyFor is how long a long command or request may block a resource before it counts as down.
-const busyFor = 10 * time.Second
-
-// Serves reports whether the active instance r serves its clients, and returns any trouble that it has. An
-// instance without observations serves, because its silence is reported separately (safety rule 7).
-func Serves(r *forestall.Resource, seen *Observation, now time.Time) (serves bool, trouble problem.Problem) {
-	is, as := ConditionOf(r, false, seen, now), func(k problem.Kind) problem.Problem { return faultAs(k, r, seen) }
-	worksLocally := is.Reach == PartlyReachable || seen.Commits && !seen.FailsFrom(r.Node)
-	switch {
-	case is.Impaired && seen.Fault != "":
-		return false, as(problem.CannotWrite)
-	case seen.Service.MoveHelps:
-		return false, as(problem.LosesWork)
-	case is.Reach == Isolated, seen.Unreachable && worksLocally:
-		if is.Down() { // it worked locally until a moment ago
-			return seen.ClientsServed, FailureOf(r, seen, now)
-		}
-		return seen.ClientsServed, as(problem.Isolated)
-	case r.Health == forestall.HealthFailed:
-		return seen.ClientsServed && !is.Losing && is.Runs() && !is.Down() && !is.Failing(), FailureOf(r, seen, now)
-	case is.Reach == Unresponsive && seen.Busy:
-		clientsWait := seen.BusyFor == 0 || seen.Service.Cause == ByRequest && !seen.Service.GivenUp
-		serves = now.Sub(seen.SilentSince) < busyFor && (!seen.Service.Down || clientsWait && now.Sub(seen.Service.Since) < busyFor)
-		return serves, as(problem.Busy)
-	case is.Reach == Unresponsive:
-		return false, FailureOf(r, seen, now)
-	case seen.Failure == forestall.ProbeNoSession && is.Failing():
-		return !seen.Service.Down, as(problem.ProbeFails)
-	case seen.Service.Down, is.Losing, seen.Service.Lost >= noticeable:
-		return !seen.Service.Down, as(problem.LosesWork)
-	case is.Impaired:
-		return true, as(problem.ProbeFails)
-	case is.Reach == Overloaded:
-		trouble = as(problem.ProbeFails)
-		trouble.Cause = ByLoad
-		return true, trouble
-	case seen.Unreachable:
-		return seen.ClientsServed, as(problem.Unreachable)
-	case seen.FrozenBy != "":
-		return true, as(problem.WritesFrozen)
-	case seen.Rejecting:
-		return true, as(problem.Rejects)
-	}
-	return true, trouble
-}
-
-// noticeable is the Service.Lost from which an instance is in trouble.
-const noticeable = 20
+// Noticeable is the Service.Lost from which an instance is in trouble.
+const Noticeable = 20

@@ -86,7 +86,7 @@ func readiness(d Destination) Finding {
 		return Finding{Why: "probes of " + id + " have only just stopped failing"}
 	case d.Seen.Fault != "" && d.Source.Runs():
 		return Finding{Why: id + " would reject writes: " + d.Seen.FaultWhy}
-	case d.Source.Losing && d.Seen.Service.Lost >= noticeable:
+	case d.Source.Losing && d.Seen.Service.Lost >= Noticeable:
 		return Finding{Why: id + " " + d.Seen.Service.Describe()}
 	case d.fails() && slices.ContainsFunc(d.Seen.FailingFrom, d.credits):
 		return Finding{Why: "probes of " + id + " fail from " + Names(d.Seen.FailingFrom)}

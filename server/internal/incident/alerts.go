@@ -19,6 +19,12 @@ var alertRoles = map[string]role{
 	"LimitImminent": opens, "LimitForecast": precedes,
 }
 
+// Delimits reports whether a begins or ends an incident of its group.
+func Delimits(a forestall.Alert) bool {
+	_, listed := alertRoles[a.Name]
+	return listed && a.Group != ""
+}
+
 // redundant lists the alerts that only repeat a decision, or follow from a fault.
 var redundant = []string{"Recommendation", "GroupUnprotected", "SeriesMissing"}
 

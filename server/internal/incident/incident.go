@@ -1,5 +1,5 @@
 // Package incident derives a group's incidents and their timelines from its events, alerts, decisions, operations and
-// history. It stores nothing, has no clock and does no I/O.
+// outages, and the records in which they outlast those. It has no clock and does no I/O.
 package incident
 
 import (
@@ -14,17 +14,19 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/history"
+	"github.com/forestall/forestall/server/internal/served"
 )
 
 // Input is what a leader knows about the past of a group.
 type Input struct {
 	State fsm.State
-	Group forestall.Group
+	Group forestall.Group // only its ID is set if it was deleted
 	Now   time.Time
 	// Events are those of the whole log, oldest first. Earlier ones are no longer kept.
 	Events []forestall.Event
 	// History holds the group's series at every resolution, the finest first.
 	History     [][]history.Series
+	Outages     []served.Outage // that this leader has counted
 	LeaderSince time.Time
 }
 

@@ -2,12 +2,12 @@ package incident
 
 import (
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
-	"github.com/forestall/forestall/server/internal/history"
+	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/notice"
+	"github.com/forestall/forestall/server/internal/served"
 )
 
 func minute(n int) time.Time { return time.Date(2027, 1, 4, 16, n, 0, 0, time.UTC) }
@@ -28,53 +28,42 @@ func TestPeriodsMergeIntoIncidents(t *testing.T) {
 	}
 }
 
-func TestFailedRequestsAreCountedAtTheFinestResolution(t *testing.T) {
-	var store history.Store
-	add := func(from, to time.Time, failing func(time.Time) bool) {
-		for at := from; at.Before(to); at = at.Add(time.Second) {
-			errors := 0.0
-			if failing(at) {
-				errors = 50
-			}
-			store.RecordTraffic(history.Meta{Group: "shop", Resource: "shop-1", Signal: "router.requests"}, at, 100)
-			store.RecordTraffic(history.Meta{Group: "shop", Resource: "shop-1", Signal: "router.errors"}, at, errors)
-		}
+// counted returns the outages in a minute of counts, one for each second.
+func counted(count func(second int) served.Count) []served.Outage {
+	var o served.Outages
+	for second := range 60 {
+		o.Add(count(second), minute(0).Add(time.Duration(second)*time.Second))
 	}
-	impact := func(now time.Time) string {
-		r := &record{Input: Input{Now: now, History: store.QueryAll("shop", now, time.Hour)}}
-		r.addOutages()
-		text, _ := r.impact(merge(r.periods)[0])
-		return text
-	}
-	add(minute(0), minute(10), func(at time.Time) bool { return at.Minute() == 5 && at.Second() < 10 })
-	if got := impact(minute(10)); got != "new connections: about 500 failed (up to 50 % at a time)" {
-		t.Errorf("got %q", got)
-	}
-	add(minute(10), minute(50), func(time.Time) bool { return false })
-	if got := impact(minute(50)); got != "new connections: at most 1500 failed (up to 50 % at a time)" {
-		t.Errorf("got %q", got)
-	}
+	return o.List()
 }
 
 func TestSmallShareOfFailedRequestsIsAnIncident(t *testing.T) {
-	var store history.Store
-	for at := minute(0); at.Before(minute(1)); at = at.Add(time.Second) {
-		store.RecordTraffic(history.Meta{Group: "shop", Signal: "router.requests"}, at, 15)
-		store.RecordTraffic(history.Meta{Group: "shop", Signal: "router.errors"}, at, 1)
-	}
-	r := &record{Input: Input{Now: minute(1), History: store.QueryAll("shop", minute(1), time.Hour)}}
+	r := &record{Input: Input{Now: minute(1), Outages: counted(func(int) served.Count { return served.Count{Done: 14, Failed: 1} })}}
 	if r.addOutages(); len(merge(r.periods)) != 1 {
 		t.Errorf("got %v", r.periods)
 	}
 }
 
-func TestImpactHasTheDowntimeOfEveryMove(t *testing.T) {
-	r := &record{notices: []notice.Notice{
-		{At: minute(1), Action: "switchover", Result: "succeeded", Downtime: "about 2s"},
-		{At: minute(3), Action: "failover", Result: "succeeded", Downtime: "about 14s"},
-	}}
-	if got, _ := r.impact(period{from: minute(0), to: minute(5)}); !strings.HasSuffix(got, "switchover: about 2s; downtime of the failover: about 14s") {
-		t.Errorf("got %q", got)
+func TestImpactHasTheDowntimeOfEveryOutage(t *testing.T) {
+	r := &record{Input: Input{Now: minute(5), Outages: counted(func(second int) served.Count {
+		switch {
+		case second == 5, second == 6:
+			return served.Count{Waiting: time.Second}
+		case second >= 30 && second < 42:
+			return served.Count{Failed: 20 * (second % 2)} // the reports are not in step with the readings
+		}
+		return served.Count{Done: 10}
+	})}}
+	r.addOutages()
+	if got := r.summarize(merge(r.periods)[0]); got.GetImpact() != "downtime: 16 s; failed new connections: 120" { // no response from 4 to 7, and from 29 to 42
+		t.Errorf("got %v", got)
+	}
+}
+
+func TestFullStoreDropsTheOldestIncidentOfTheNoisiestGroup(t *testing.T) {
+	all := []fsm.SecurityRecord{{Key: "incident/a/000000000001"}, {Key: "incident/b/000000000002"}, {Key: "incident/b/000000000003"}}
+	if got := expendable(append(all, fsm.SecurityRecord{Key: "incident/c/000000000000"})); got.Key != all[1].Key {
+		t.Errorf("got %s", got.Key)
 	}
 }
 

@@ -136,11 +136,14 @@ func (r *record) addEnd(op forestall.Operation, span *period) {
 		r.add(end)
 		return
 	}
-	n := notice.OfOperation(r.State, op, r.LeaderSince)
-	if r.notices = append(r.notices, n); op.State == forestall.Succeeded {
-		end.detail = "downtime: " + n.Downtime
-	}
+	n := notice.OfOperation(r.State, op)
+	r.notices = append(r.notices, n)
 	if r.add(end); n.DataLoss == notice.Possible {
 		r.add(entry{at: op.EndedAt, kind: "data-loss", severity: critical, text: "Data may have been lost: " + n.DataLossDetail, operation: op.ID})
 	}
+}
+
+// Concerns reports whether op can be the reason for an incident.
+func Concerns(op forestall.Operation) bool {
+	return slices.Contains(moves, op.Kind) || op.Predictive || op.State == forestall.Undone || diagnosis.Rejoins(op)
 }

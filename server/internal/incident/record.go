@@ -11,6 +11,7 @@ import (
 	"github.com/forestall/forestall/internal/problem"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/notice"
+	"github.com/forestall/forestall/server/internal/served"
 )
 
 // record is everything that is known about a group's past, in the order of time.
@@ -20,7 +21,8 @@ type record struct {
 	entries     []entry
 	causes      []cause
 	notices     []notice.Notice
-	outages     []outage
+	outages     []served.Outage
+	stored      []stored
 	routeFaults []period
 	stopped     []period                      // in which the spec asked for that
 	failed      []forestall.Resource          // as of the moment of each failure
@@ -47,13 +49,14 @@ const (
 )
 
 func collect(in Input) *record {
-	r := &record{Input: in, atRisk: map[forestall.ResourceID]bool{}}
+	r := &record{Input: in, stored: load(in.State, in.Group), atRisk: map[forestall.ResourceID]bool{}}
 	r.addScores()
 	r.findStops()
 	r.addOutages()
 	r.addEvents()
 	r.addAlerts()
 	r.addDecisions()
+	r.addStored()
 	for op := range in.State.History(in.Group.Spec.ID) {
 		r.addOperation(op)
 	}

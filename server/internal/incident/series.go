@@ -3,12 +3,10 @@ package incident
 import (
 	"fmt"
 	"maps"
-	"math"
 	"slices"
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
-	"github.com/forestall/forestall/internal/problem"
 	"github.com/forestall/forestall/server/internal/diagnosis"
 	"github.com/forestall/forestall/server/internal/history"
 )
@@ -45,61 +43,12 @@ func signal(name string) func(history.Series) bool {
 	return func(s history.Series) bool { return s.Signal == name }
 }
 
-// outage is a period in which a noticeable share of the requests failed.
-type outage struct {
-	period
-	failed, worst float64 // the number of requests, and the highest share
-	coarse        bool    // failed is an upper bound, because a long interval holds its highest rate
-}
-
-func (r *record) addOutages() {
-	requests := map[time.Time]float64{}
-	for _, s := range r.samples(signal("router.requests")) {
-		requests[s.from] = s.value
-	}
-	for _, s := range r.samples(signal("router.errors")) {
-		share := s.value / max(s.value, requests[s.from])
-		if !(share >= diagnosis.FailingShare) || slices.ContainsFunc(r.stopped, func(p period) bool { return p.covers(s.from, 5*history.Step) }) {
-			continue
-		}
-		if n := len(r.outages); n == 0 || !r.outages[n-1].covers(s.from, 5*history.Step) {
-			r.outages = append(r.outages, outage{period: s.period})
-		}
-		o, length := &r.outages[len(r.outages)-1], s.to.Sub(s.from)
-		o.to, o.failed, o.worst, o.coarse = s.to, o.failed+s.value*length.Seconds(), max(o.worst, share), o.coarse || length > history.Step
-	}
-	for i := range r.outages {
-		o := &r.outages[i]
-		if o.role = precedes; o.failed >= diagnosis.FewestFailed {
-			o.role = opens
-			r.causes = append(r.causes, cause{o.from, fromOther + 1, "requests failed, and no instance was found to be at fault"})
-		}
-		r.add(entry{at: o.from, kind: "requests", severity: critical, text: problem.Capitalize(r.counted()) + " began to fail"})
-		if r.Now.Sub(o.to) < 2*history.Step {
-			o.to = time.Time{}
-		} else {
-			text := problem.Capitalize(r.counted()) + " stopped failing; " + failures(o.failed, o.worst, o.coarse)
-			r.add(entry{at: o.to, kind: "recovery", severity: info, text: text})
-		}
-		r.periods = append(r.periods, o.period)
-	}
-}
-
 // counted names what the routers count as a request.
 func (r *record) counted() string {
 	if diagnosis.CountsRequests(&r.Group) {
 		return "requests"
 	}
 	return "new connections"
-}
-
-// failures describes an estimated number of failed requests with two digits.
-func failures(failed, worst float64, coarse bool) string {
-	unit, estimate := math.Pow(10, max(0, math.Floor(math.Log10(failed))-1)), "about"
-	if coarse {
-		estimate = "at most"
-	}
-	return fmt.Sprintf("%s %.0f failed (up to %s at a time)", estimate, max(1, math.Round(failed/unit)*unit), problem.Percent(worst))
 }
 
 // addScores adds the times at which a Failure Score rose to the threshold for a standby.

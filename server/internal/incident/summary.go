@@ -3,6 +3,9 @@ package incident
 import (
 	"slices"
 	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
 
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestall"
@@ -10,15 +13,21 @@ import (
 	"github.com/forestall/forestall/server/internal/diagnosis"
 	"github.com/forestall/forestall/server/internal/history"
 	"github.com/forestall/forestall/server/internal/notice"
+	"github.com/forestall/forestall/server/internal/served"
 )
 
 // summarize returns the incident p without its entries.
 func (r *record) summarize(p period) *forestallpb.Incident {
+	if all := r.storedIn(p); len(all) > 0 && (all[0].Final || r.Group.CreatedAt.IsZero()) {
+		out := proto.CloneOf(all[0].incident)
+		out.Entries = nil
+		return out
+	}
 	out := &forestallpb.Incident{Group: string(r.Group.Spec.ID), Began: convert.Time(p.from), Ended: convert.Time(p.to), Cause: "no longer known"}
 	if i := slices.IndexFunc(r.causes, func(c cause) bool { return p.covers(c.at, 0) }); i >= 0 {
 		out.Cause = forestall.HideOutput(r.causes[i].text)
 	}
-	out.Impact, out.FailedRequests = r.impact(p)
+	r.describeImpact(p, out)
 	out.DataLoss, out.DataLossDetail = r.dataLoss(p)
 	var gaps []string
 	if len(r.Events) == 0 || r.Events[0].At.After(p.from) {
@@ -31,15 +40,8 @@ func (r *record) summarize(p period) *forestallpb.Incident {
 	return out
 }
 
-// impact describes what the clients got during p, and estimates the number of failed requests.
-func (r *record) impact(p period) (text string, failed float64) {
-	var worst float64
-	var coarse bool
-	for _, o := range r.outages {
-		if p.covers(o.from, 0) || o.covers(p.from, 0) {
-			failed, worst, coarse = failed+o.failed, max(worst, o.worst), coarse || o.coarse
-		}
-	}
+// describeImpact sets what the clients got during p. Only the routers' counts give a downtime.
+func (r *record) describeImpact(p period, out *forestallpb.Incident) {
 	var parts []string
 	during := func(q period) bool { return p.covers(q.from, 0) }
 	if slices.ContainsFunc(r.blocked, during) {
@@ -48,23 +50,19 @@ func (r *record) impact(p period) (text string, failed float64) {
 	if slices.ContainsFunc(r.routeFaults, during) {
 		parts = append(parts, "a router could not serve them, and their failures were not counted")
 	}
-	measured := slices.ContainsFunc(r.samples(signal("router.requests")), func(s sample) bool { return s.value > 0 && s.covers(p.from, 0) })
-	switch {
-	case failed > 0:
-		parts = append(parts, r.counted()+": "+failures(failed, worst, coarse))
-	case len(parts) > 0:
-	case measured && diagnosis.CountsRequests(&r.Group):
-		parts = append(parts, "the routers counted no noticeable share of failed requests")
-	default:
-		parts = append(parts, "failed requests were not measured")
-	}
-	// An operation's downtime covers the whole fault, even if most requests were served.
-	for _, n := range r.notices {
-		if p.covers(n.At, 0) && n.Result == string(forestall.Succeeded) && !(failed > 0 && diagnosis.CountsRequests(&r.Group)) {
-			parts = append(parts, "downtime of the "+n.Action+": "+n.Downtime)
+	counted := slices.ContainsFunc(r.samples(signal("router.requests")), func(s sample) bool { return s.value > 0 && s.covers(p.from, 0) })
+	switch all := r.outagesIn(p); {
+	case len(all) > 0:
+		total := served.Sum(all)
+		if parts, out.FailedRequests = append(parts, r.describe(total)), float64(total.Failed); !total.Partial {
+			out.DowntimeSeconds = new(total.Downtime.Round(time.Second / 10).Seconds())
 		}
+	case len(parts) == 0 && counted && diagnosis.CountsRequests(&r.Group) && p.from.After(r.LeaderSince) && r.Now.Sub(p.from) < served.OutagesKeptFor:
+		parts, out.DowntimeSeconds = append(parts, "the routers counted no noticeable share of failed requests"), new(0.0)
+	default:
+		parts = append(parts, "downtime and failed requests were not measured")
 	}
-	return strings.Join(parts, "; "), failed
+	out.Impact = strings.Join(parts, "; ")
 }
 
 // dataLoss returns the worst loss of the operations in p.

@@ -25,7 +25,7 @@ type Notice struct {
 	Reason    string                `json:"reason"`
 	Error     string                `json:"error,omitempty"`
 	Downtime  string                `json:"downtime"`
-	// DowntimeSeconds is nil unless both the start and the end of the downtime are known.
+	// DowntimeSeconds is nil unless the whole downtime was measured.
 	DowntimeSeconds *float64 `json:"downtime_seconds,omitempty"`
 	DataLoss        string   `json:"data_loss"` // None, Possible or Unknown
 	DataLossDetail  string   `json:"data_loss_detail,omitempty"`
@@ -55,15 +55,4 @@ const (
 // setDowntime records a downtime whose length is known.
 func (n *Notice) setDowntime(d time.Duration, format string, args ...any) {
 	n.Downtime, n.DowntimeSeconds = fmt.Sprintf(format, args...), new(d.Round(time.Millisecond).Seconds())
-}
-
-// rounded omits the digits that a measurement of d cannot support.
-func rounded(d time.Duration) time.Duration {
-	switch {
-	case d < time.Second:
-		return max(0, d.Round(time.Millisecond))
-	case d < 10*time.Second:
-		return d.Truncate(100 * time.Millisecond)
-	}
-	return d.Truncate(time.Second)
 }

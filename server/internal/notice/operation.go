@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/server/fsm"
@@ -60,25 +59,13 @@ func firstAttempt(s fsm.State, op forestall.Operation) forestall.Operation {
 // ended is a finished operation, with what the planner saw when it started it.
 type ended struct {
 	forestall.Operation
-	spec                forestall.GroupSpec
 	can                 forestall.Capabilities
 	source, destination forestall.Resource
-	seen                facts.Observation // of the source
-	others              int               // number of other instances that were serving
-	standbys            int               // number of standbys other than the destination
-	leaderSince         time.Time
-	first               *ended // see firstAttempt; nil if this is the first
 }
 
-// OfOperation returns the notice of an operation for which Wanted is true. leaderSince is since when the
-// leader of the operation's log has observed the group.
-func OfOperation(s fsm.State, op forestall.Operation, leaderSince time.Time) Notice {
+// OfOperation returns the notice of an operation for which Wanted is true. AddDowntime completes it.
+func OfOperation(s fsm.State, op forestall.Operation) Notice {
 	e := read(s, op)
-	e.leaderSince = leaderSince
-	if first := firstAttempt(s, op); first.ID != op.ID {
-		e.first = new(read(s, first))
-		e.first.leaderSince = leaderSince
-	}
 	n := Notice{
 		ID: string(op.ID), At: op.EndedAt, Action: string(op.Kind), Result: string(op.State), Group: op.Group, Operation: op.ID,
 		From: string(cmp.Or(op.SourceNode, e.source.Node)), To: string(cmp.Or(e.destination.Node, op.Node)), Reason: op.Reason, Error: op.Error,
@@ -107,7 +94,6 @@ func OfOperation(s fsm.State, op forestall.Operation, leaderSince time.Time) Not
 	}
 	n.Summary = e.summary(n.From, n.To)
 	n.DataLoss, n.DataLossDetail = e.loss()
-	e.describeDowntime(&n)
 	switch {
 	case op.State == forestall.FailedOperation, n.DataLoss == Possible:
 		n.Severity = Critical
@@ -125,30 +111,22 @@ func read(s fsm.State, op forestall.Operation) ended {
 	if op.Destination == op.Source && op.State == forestall.FailedOperation { // the fallback to the source has failed too
 		op.Destination = cmp.Or(d.Destination, op.Destination)
 	}
-	e := ended{Operation: op, spec: g.Spec.WithDefaults()}
+	e := ended{Operation: op, can: g.Spec.WithDefaults().Capabilities()}
 	e.source, _ = s.Resource(op.Source)
 	e.destination, _ = s.Resource(op.Destination)
-	e.can = e.spec.Capabilities()
 	var then scheduler.Snapshot
 	if json.Unmarshal(d.Snapshot, &then) != nil {
-		e.source.HealthSince = time.Time{} // it may be that of the recovery
 		return e
 	}
 	if before := then.Spec.Capabilities(); facts.LeastLoss(&before) > facts.LeastLoss(&e.can) { // the spec has changed since
 		e.can = before
 	}
 	for _, m := range then.Members {
-		switch {
-		case m.ID == op.Source:
-			if e.source = m.Resource; m.Seen != nil {
-				e.seen = *m.Seen
-			}
-		case m.ID == op.Destination:
+		switch m.ID {
+		case op.Source:
+			e.source = m.Resource
+		case op.Destination:
 			e.destination = m.Resource
-		case m.IsActive() && m.Health != forestall.HealthFailed:
-			e.others++
-		case m.Role == forestall.RoleStandby && m.Seen != nil && m.Seen.Ready:
-			e.standbys++
 		}
 	}
 	return e
@@ -169,14 +147,17 @@ func (e ended) summary(from, to string) string {
 	if to != "" {
 		where += " to " + to
 	}
-	noun := strings.Replace(string(e.Kind), "migrate", "migration", 1)
 	switch e.State {
 	case forestall.Succeeded:
 		return fmt.Sprintf("%s %s%s", e.Group, pastTense[e.Kind], where)
 	case forestall.Undone:
-		return fmt.Sprintf("the %s of %s%s was rolled back", noun, e.Group, where)
+		return fmt.Sprintf("the %s of %s%s was rolled back", noun(e.Kind), e.Group, where)
 	}
-	return fmt.Sprintf("the %s of %s%s failed", noun, e.Group, where)
+	return fmt.Sprintf("the %s of %s%s failed", noun(e.Kind), e.Group, where)
+}
+
+func noun(k forestall.OperationKind) string {
+	return strings.Replace(string(k), "migrate", "migration", 1)
 }
 
 // verb returns the name of a step without its number and attempt.

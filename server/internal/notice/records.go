@@ -120,7 +120,7 @@ func OfLocalRestart(s fsm.State, node forestall.NodeID, result forestall.TaskRes
 		ID: string(result.ID), At: time.UnixMilli(millis).Add(took).UTC(), Action: string(forestall.Restart), Result: string(forestall.Succeeded), Severity: Warning,
 		Summary: fmt.Sprintf("%s restarted on %s", r.Group, node), Group: r.Group, From: string(node), To: string(node),
 		Reason:   fmt.Sprintf("%s had exited, and its agent restarted it because no leader responded", r.ID),
-		Downtime: fmt.Sprintf("at least %s; the leader did not observe its start", rounded(took)),
+		Downtime: fmt.Sprintf("%s; the restart took %s", notMeasured, took.Round(time.Second/10)),
 		DataLoss: Unknown, DataLossDetail: "Forestall does not manage the data of this group",
 	}
 	if !result.OK {

@@ -12,6 +12,7 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/notice"
 	"github.com/forestall/forestall/server/internal/receiver"
+	"github.com/forestall/forestall/server/internal/served"
 )
 
 const (
@@ -69,7 +70,9 @@ func (q queue) lacks(id string, at time.Time) bool { return !q.notices[id] && at
 type collector struct {
 	*Service
 	since time.Time
-	marks [2]fsm.Mark // the states of the two logs whose operations are all queued
+	marks [2]fsm.Mark // the states of the two logs whose operations are all queued, or waiting
+	// waiting has the groups of each log with a notice that waits for the routers' counts.
+	waiting [2][]forestall.GroupID
 }
 
 // change is the request that one pass builds.
@@ -78,6 +81,7 @@ type change struct {
 	now      time.Time
 	head     head
 	commands []fsm.Command
+	waiting  [2][]forestall.GroupID
 }
 
 // appendPage queues entries.
@@ -121,7 +125,7 @@ func (c *collector) pass(ctx context.Context) error {
 		}
 	}
 	if complete {
-		c.marks = [2]fsm.Mark{logs[0].Mark(), logs[1].Mark()}
+		c.marks, c.waiting = [2]fsm.Mark{logs[0].Mark(), logs[1].Mark()}, ch.waiting
 	}
 	return nil
 }
@@ -178,18 +182,25 @@ func (c *collector) queueNotices(ch *change, q queue, logs [2]fsm.State) (comple
 		}
 	}
 	for i, s := range logs {
-		observedSince := c.since
-		if i > 0 { // the federation log has its own leader, which may be newer
-			observedSince = ch.now
-		}
 		changes, known := s.ChangedSince(c.marks[i])
 		if !known {
 			changes.Groups = s.GroupIDs()
 		}
-		for _, g := range changes.Groups {
+		counts := c.Counts
+		if i > 0 { // the routers of other datacenters do not report to this leader
+			counts = func(forestall.GroupID, time.Time, time.Time) (_ served.Outage, counted bool) {
+				return served.Outage{}, false
+			}
+		}
+		for _, g := range slices.Concat(changes.Groups, c.waiting[i]) {
 			for _, op := range s.OperationsOf(g) {
-				if q.lacks(string(op.ID), op.EndedAt) && notice.Wanted(s, op) && hasRoom() {
-					add(notice.OfOperation(s, op, observedSince))
+				if !q.lacks(string(op.ID), op.EndedAt) || !notice.Wanted(s, op) || !hasRoom() {
+					continue
+				}
+				if n := notice.OfOperation(s, op); n.AddDowntime(op, counts, ch.now) {
+					add(n)
+				} else if !slices.Contains(ch.waiting[i], g) {
+					ch.waiting[i] = append(ch.waiting[i], g)
 				}
 			}
 		}
@@ -274,7 +285,8 @@ func (c *change) prune(q queue, receivers []string) {
 			newer = &notices
 		}
 		unclosed := p.last() > c.head.Closed && p.opensIncident()
-		needed := p.last() > delivered || unclosed || p.holdsNotices() && newer.entries < keptNotices
+		recent := c.now.Sub(p.queuedAt).Abs() < notice.WaitsAtMost // its deletion would raise Floor above a waiting notice
+		needed := p.last() > delivered || unclosed || p.holdsNotices() && (newer.entries < keptNotices || recent)
 		if needed && newer.entries < maxEntries && newer.pages < maxPages {
 			newer.entries, newer.pages = newer.entries+len(p.entries), newer.pages+1
 			continue

@@ -13,6 +13,7 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/notice"
+	"github.com/forestall/forestall/server/internal/served"
 )
 
 // memoryLog applies commands to a state at once.
@@ -60,7 +61,8 @@ func withRig(t *testing.T, test func(*rig)) {
 // elect discards all that is in memory.
 func (r *rig) elect() {
 	r.collector = &collector{since: time.Now(), Service: New(Config{
-		Raft: r.local, CrossSite: r.crossSite.State, PoweredOff: func(forestall.NodeID) bool { return r.off }, Log: slog.New(slog.DiscardHandler),
+		Counts: func(forestall.GroupID, time.Time, time.Time) (served.Outage, bool) { return served.Outage{}, false },
+		Raft:   r.local, CrossSite: r.crossSite.State, PoweredOff: func(forestall.NodeID) bool { return r.off }, Log: slog.New(slog.DiscardHandler),
 	})}
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/rpc"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/notice"
 	"github.com/forestall/forestall/server/internal/receiver"
 	"github.com/forestall/forestall/server/internal/sealed"
 )
@@ -35,6 +36,7 @@ type Config struct {
 	Send   func(context.Context, receiver.Target, receiver.Message) *receiver.Failure
 	// CrossSite returns the state of the federation log, which is empty outside a federation.
 	CrossSite func() fsm.State
+	Counts    notice.Counts
 	// PoweredOff reports whether a fence device reports a node as off.
 	PoweredOff func(forestall.NodeID) bool
 	// FileReceivers is the number of receivers in this server's configuration file.

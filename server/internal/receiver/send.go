@@ -48,7 +48,12 @@ type Failure struct {
 func (f *Failure) Error() string { return f.Reason }
 
 // Takes reports whether t needs m.
-func (t Target) Takes(m Message) bool { return m.Closes == "" || t.Kind == PagerDuty }
+func (t Target) Takes(m Message) bool {
+	if m.Alert != nil && m.Alert.FollowsNodeLoss() {
+		return t.Kind == Webhook
+	}
+	return m.Closes == "" || t.Kind == PagerDuty
+}
 
 // Send makes one attempt to deliver m to a normalized target. It returns nil on success.
 func (s Sender) Send(ctx context.Context, t Target, m Message) *Failure {

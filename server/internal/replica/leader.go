@@ -147,6 +147,8 @@ func (rep *Replica) leadOnce(ctx context.Context, term uint64, d Duties, kept *t
 	g.Go(func() error { watchdogs.Run(ctx); return nil })
 	g.Go(func() error { takeovers.Run(ctx); return nil })
 	g.Go(func() error { rep.recordHistory(ctx); return nil })
+	g.Go(func() error { rep.countOutages(ctx); return nil })
+	g.Go(func() error { rep.recordIncidents(ctx, passes.Commit); return nil })
 	g.Go(func() error { rep.applyAlerts(ctx); return nil })
 	g.Go(func() error { return rep.dialResources(ctx) })
 	g.Go(func() error { rep.trackAddresses(ctx); return nil })

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -63,13 +64,11 @@ func (q Quorum) Lost() bool {
 func (rep *Replica) FiringAlerts() []forestall.Alert {
 	var out []forestall.Alert
 	if rep.Quorum().Lost() { // this alert cannot be committed, so each server reports it
-		out = append(out, forestall.Alert{Name: "QuorumLost", Severity: "critical", Summary: "quorum is LOST: no failover or other change is possible; agents continue with their last assignments"})
+		out = append(out, forestall.Alert{Name: "QuorumLost", Severity: "critical", Summary: "quorum is LOST: no failover or other change is possible; a primary stops unless it reaches all nodes of its group"})
 	}
-	for _, a := range rep.Raft.State().Alerts() {
-		if a.Ended.IsZero() {
-			out = append(out, a)
-		}
-	}
+	stored := slices.DeleteFunc(rep.Raft.State().Alerts(), func(a forestall.Alert) bool { return !a.Ended.IsZero() })
+	slices.SortStableFunc(stored, func(a, b forestall.Alert) int { return cmp.Compare(nodeLossRank(a), nodeLossRank(b)) })
+	out = append(out, stored...)
 	for _, a := range rep.WriteAlerts() { // such an alert cannot be committed if a majority is affected
 		if !slices.ContainsFunc(out, func(known forestall.Alert) bool { return known.Key() == a.Key() }) {
 			out = append(out, a)
@@ -92,4 +91,15 @@ func (rep *Replica) WriteAlerts() (out []forestall.Alert) {
 		}
 	}
 	return out
+}
+
+// nodeLossRank sorts each NodeLost above its consequences, and all of them above the other alerts.
+func nodeLossRank(a forestall.Alert) string {
+	switch {
+	case a.Name == "NodeLost":
+		return "0" + string(a.Node)
+	case a.FollowsNodeLoss():
+		return "0" + string(a.Node) + "\x00"
+	}
+	return "1"
 }

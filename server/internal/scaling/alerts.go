@@ -49,7 +49,11 @@ func (t *group) noteOverload(now time.Time) {
 	}
 }
 
-func (t *group) describeOverload() string {
+// describeOverload returns "" unless the group is overloaded.
+func (t *group) describeOverload(now time.Time) string {
+	if !t.overloaded(now) {
+		return ""
+	}
 	effect := "requests queue at " + demand.Round(t.Rate()) + " per second"
 	if _, lost := t.Overload(); lost >= losingShare {
 		effect = fmt.Sprintf("it loses %.0f %% of %s", 100*lost, demand.PerSecond(t.Rate()))
@@ -57,17 +61,11 @@ func (t *group) describeOverload() string {
 	return fmt.Sprintf("%s with %s; %s", effect, instances(len(t.supply.routed)), cmp.Or(t.obstacle(), "Forestall adds instances, and checks whether they help"))
 }
 
-// Alerts returns the alerts about present overloads. Package forecasts raises those about future ones.
+// Alerts returns the alerts about added instances that have not helped.
 func (c *Controller) Alerts(now time.Time) (all []forestall.Alert) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for id, t := range c.groups {
-		if t.overloaded(now) {
-			all = append(all, forestall.Alert{
-				Name: alertOverloaded, Severity: "critical", Group: id,
-				Summary: fmt.Sprintf("%s is overloaded: %s", id, t.describeOverload()),
-			})
-		}
 		// The alert continues while an overloaded group tries again.
 		if ceiling := t.State().Ceiling; t.supply.most > 0 && (ceiling.Instances > 0 || ceiling.Tried > 0 && t.overloaded(now)) {
 			all = append(all, forestall.Alert{

@@ -38,6 +38,7 @@ type Meter interface {
 	GroupsWithTraffic() []forestall.GroupID
 	TakeLoad(forestall.GroupID, []forestall.ResourceID, time.Time) (demand.Sample, bool)
 	NoteLoad(forestall.GroupID, []demand.Instance, demand.Pressure, time.Time)
+	NoteOverload(_ forestall.GroupID, description string)
 	NoteOverflow(_ forestall.GroupID, begin, scratch bool, now time.Time)
 }
 
@@ -111,6 +112,7 @@ func (c *Controller) pass(cfg Config, now time.Time) []fsm.Command {
 		decision, _ := cfg.Decision(id)
 		t.supply = supplyOf(s, g, decision, now)
 		sampled := t.sample(g, cfg.Meter, now)
+		cfg.Meter.NoteOverload(id, t.describeOverload(now))
 		n, why := g.WantedInstances(), "the spec has changed"
 		if sampled && t.supply.automatic {
 			n, why = t.Decide(n, limitsOf(s, g))

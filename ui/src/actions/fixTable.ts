@@ -152,6 +152,7 @@ export function alertFixes({ name, group, node, subject }: Message<"Alert">): Fi
     case "FenceDeviceFailing":
     case "FilesKept":
     case "NodeAtRisk":
+    case "NodeLost":
       return [node ? { label: `Open ${node}`, href: `/nodes/${node}` } : nodes];
     case "EnvironmentLost":
       return [environments];

@@ -115,6 +115,7 @@ func add(sum *forestall.EndpointStatus, e forestall.EndpointStatus) {
 	sum.Unfamiliar += e.Unfamiliar
 	sum.Retried += e.Retried
 	sum.Exchanges += e.Exchanges
+	sum.Writes, sum.Declined = sum.Writes+e.Writes, sum.Declined+e.Declined
 	sum.Timed += e.Timed
 	sum.WaitedMicros += e.WaitedMicros
 	if sum.LongestWait = max(sum.LongestWait, e.LongestWait); e.Copies != nil {

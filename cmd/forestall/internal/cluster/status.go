@@ -94,6 +94,9 @@ func drawStatus(w io.Writer, r *forestallpb.GetStatusResponse, incomplete string
 
 // groupCounts counts the groups, in total and by state.
 func groupCounts(r *forestallpb.GetStatusResponse) string {
+	if r.GetLeader() == "" { // the stored states may be outdated
+		return format.Number(r.GetGroups()) + "; their states are unknown without a leader"
+	}
 	return format.Number(r.GetGroups()) + format.If(len(r.GetGroupStates()) > 0, ": ") + stateCounts(r.GetGroupStates())
 }
 
@@ -174,7 +177,8 @@ func alertText(x *forestallpb.Alert) string {
 func quorumText(r *forestallpb.GetStatusResponse) string {
 	switch {
 	case r.GetQuorumLost():
-		return "LOST: no failover is possible; agents continue with their last configuration"
+		return "LOST: no failover is possible, and each primary that does not reach all of its group's nodes has stopped; " +
+			"start the other servers, or if they are gone, see forestall-server recover -h"
 	case r.GetLeader() == "":
 		return "no leader: no failover is possible until one is elected"
 	case r.GetQuorumAtRisk():

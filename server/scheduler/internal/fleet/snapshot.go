@@ -6,8 +6,10 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/problem"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/facts"
+	"github.com/forestall/forestall/server/internal/verdict"
 	"github.com/forestall/forestall/server/scheduler/internal/guards"
 	"github.com/forestall/forestall/server/scheduler/internal/policy"
 	"github.com/forestall/forestall/server/scheduler/internal/situation"
@@ -259,6 +261,11 @@ func (c *Totals) GroupSnapshot(g forestall.Group, more ...forestall.EnvironmentI
 	if g.ScaledTo > 0 {
 		in.Spec.Instances = c.State.WantedInstances(g)
 		in.Status.ForLoad = in.Spec.Instances - spec.Instances
+	}
+	if len(g.Spec.DependsOn) > 0 {
+		if cause := verdict.Judge(verdict.Input{State: c.State, Seen: c.View.Seen, Now: c.Now}, g).Cause; cause.Kind == problem.DependencyDown {
+			in.Status.AwaitedDependency = forestall.GroupID(cause.Subject)
+		}
 	}
 	in.Status.RestartsCrashes = g.RestartsCrashes()
 	in.Status.SafeDefaults = g.Spec.Process != nil && c.State.Has(fsm.SafeDefaults)

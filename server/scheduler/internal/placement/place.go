@@ -124,6 +124,9 @@ func Among(k *situation.Group, env forestall.EnvironmentID, tier forestall.Tier,
 		criteria = "selected by the spec, connected"
 	}
 	remedy := "add a node or a slot in " + string(env)
+	if i := slices.IndexFunc(k.In.Members, func(m situation.Member) bool { return m.Environment == env && !k.Node(&m).Connected }); i >= 0 {
+		remedy = fmt.Sprintf("bring %s back, or %s", k.In.Members[i].Node, remedy)
+	}
 	if len(fit) == 0 && slices.ContainsFunc(e.Nodes, func(n situation.NodeInfo) bool { return portInUse(k, n.ID) }) {
 		criteria, remedy = criteria+", without another instance on the fixed port", "add a node in "+string(env)+", or remove process.port and metrics.port"
 	}

@@ -1,6 +1,8 @@
 package policy
 
 import (
+	"slices"
+
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/scheduler/internal/guards"
@@ -98,6 +100,8 @@ var table = []rule{
 	{classOperationRunning, every, stops, blockedByOperation, (*situation.Group).AwaitOperation, "Waits for the running operation, unless a repair may replace it."},
 	{"external-primary", databases, stops, (*situation.Group).FollowsExternal, followExternal, "Keeps all copies replicating from an external primary, and promotes none."},
 
+	{ClassDependency, every, stops, awaitsDependency, awaitDependency, "Waits while the outage of a group in `depends_on` explains the errors of running instances."},
+
 	// The VM itself. What is left of a group of interchangeable VMs continues below.
 	{fsm.ClassLostStorage, vms, yields, vm.LostStorage, vm.RestartWithStorage, "Restarts a failed VM on a host that can use its disks, if its own host has been unable to for the tolerance."},
 	{vm.ClassPaused, vms, yields, vm.FailedWhilePaused, vm.ResumePaused, "Resumes a VM that an I/O error has paused. Leaves any other paused VM alone."},
@@ -163,6 +167,13 @@ var table = []rule{
 	{fsm.ClassSpread, services, yields, exists(lessCrowdedHost), spread, "Starts an instance on a host that has at least two fewer than another. `scale-in` follows."},
 	{"drill", every, yields, drillDue, drill, "Tests a standby at half of `policy.drill_age`."},
 	{"steady", every, stops, func(*situation.Group) bool { return true }, steady, "Does nothing."},
+}
+
+// IsUpkeep reports whether d is about work that can wait, and not about a fault or a risk.
+func IsUpkeep(d *forestall.Decision) bool {
+	first := slices.IndexFunc(table, func(r rule) bool { return r.class == "scale-down" })
+	recommended := []string{"recommend-" + string(forestall.Drill), "recommend-" + string(forestall.Failback)}
+	return slices.Contains(recommended, d.Class) || slices.ContainsFunc(table[first:], func(r rule) bool { return r.class == d.Class })
 }
 
 // exists returns the condition that find finds something.

@@ -126,7 +126,7 @@ type Request struct {
 
 // Version identifies this planner. A stored decision can be re-run only by the version
 // that made it, so raise it with every change that can alter a decision or its text.
-const Version = "plan/38"
+const Version = "plan/39"
 
 // Snapshot is the planner's complete input for one group. It contains only integers,
 // strings, UTC times and the decimals of the spec as written, so its JSON encoding is
@@ -174,6 +174,9 @@ type Status struct {
 	Artifact        string               `json:"artifact,omitempty"` // release for new instances
 	Recovery        string               `json:"recovery,omitempty"` // cause of a state recovery that no operator has accepted yet
 	NextID          forestall.ResourceID `json:"next_id"`            // unused ID for a new resource
+
+	// AwaitedDependency is the group in depends_on whose outage explains the faults of the active instances.
+	AwaitedDependency forestall.GroupID `json:"awaited_dependency,omitempty"`
 
 	Revision int                `json:"revision,omitempty"` // process configuration for new instances
 	Pending  *forestall.Version `json:"pending,omitempty"`  // applied, but not rolled out yet

@@ -1,0 +1,76 @@
+package evidence
+
+import (
+	"time"
+
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/traffic"
+	"github.com/forestall/forestall/server/internal/served"
+)
+
+// CountOutages passes the traffic since its last call to the record of each group's outages. Call it once a second.
+func (s *Store) CountOutages(now time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for g, t := range s.traffic {
+		if now.Sub(t.usedAt) > ratesKeptFor {
+			continue
+		}
+		totals := t.Totals()
+		c := s.count(g, totals.Since(t.counted.Group), now)
+		if c.Done > 0 || now.Sub(t.counted.at).Abs() > reportInterval*3/2 { // one second without a response may be chance
+			t.counted = reading{totals, now}
+			t.outages.Add(c, now.UTC())
+		}
+	}
+}
+
+func (s *Store) count(g forestall.GroupID, more traffic.Group, now time.Time) (c served.Count) {
+	for _, counts := range more.Resources {
+		responses := counts.Served + counts.Errors
+		if responses == 0 { // outside HTTP, the first response of each connection has a latency
+			for _, n := range counts.Latency {
+				c.Done += int(n)
+			}
+		}
+		lost := counts.Lost() - min(counts.Retried, counts.Lost())
+		more.Refused -= min(more.Refused, counts.Failed, lost) // a refusal may follow a failed attempt
+		c.Done, c.Failed = c.Done+int(counts.Served+counts.Exchanges), c.Failed+int(lost)
+	}
+	c.Failed += int(more.Refused)
+	for node, st := range s.routers[g] {
+		if s.node(node).notReporting(now) {
+			c.Partial = c.Partial || st.Asked > 0
+			continue
+		}
+		if st.Waiting > 0 {
+			c.Waiting = max(c.Waiting, reportInterval)
+		}
+		for i := range st.Endpoints {
+			if e := &st.Endpoints[i]; e.Stalled > 0 {
+				c.Waiting = max(c.Waiting, reportInterval, e.LongestWait.D())
+			}
+		}
+	}
+	return c
+}
+
+// Outages returns a group's outages of the last minutes.
+func (s *Store) Outages(g forestall.GroupID) []served.Outage {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if t := s.traffic[g]; t != nil {
+		return t.outages.List()
+	}
+	return nil
+}
+
+// OutageDuring returns what the routers of g have counted for a period, as served.Outages.During does.
+func (s *Store) OutageDuring(g forestall.GroupID, from, to time.Time) (total served.Outage, counted bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if t := s.traffic[g]; t != nil {
+		return t.outages.During(from, to)
+	}
+	return total, false
+}

@@ -1,0 +1,82 @@
+package alerting
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/culprit"
+	"github.com/forestall/forestall/server/evidence"
+	"github.com/forestall/forestall/server/fsm"
+)
+
+const (
+	nodeLost = "NodeLost"
+	// consequencesWithin is how long a new alert of a group counts as a consequence of a node's loss.
+	consequencesWithin = 2 * time.Minute
+)
+
+// lostNode returns the node whose loss explains the alert name of g, or "". explains selects the resources that can be the reason.
+func (in ruleInput) lostNode(name string, g forestall.Group, explains func(forestall.Resource) bool) forestall.NodeID {
+	if a, known := in.state.Alert(forestall.Alert{Name: name, Group: g.Spec.ID}.Key()); known && a.Ended.IsZero() {
+		return a.Node
+	}
+	// An older leader would end NodeLost, and send nothing in its place. A new one has not heard from all nodes.
+	if !in.state.Has(fsm.SafeDefaults) || in.now.Sub(in.view.Since) < evidence.TTL {
+		return ""
+	}
+	for _, r := range in.state.ResourcesOf(g.Spec.ID) {
+		if explains(r) && in.justLost(r.Node) && len(groupsOn(in.state, r.Node)) > 1 {
+			return r.Node
+		}
+	}
+	return ""
+}
+
+func anyResource(forestall.Resource) bool { return true }
+
+func (in ruleInput) justLost(node forestall.NodeID) bool {
+	old := func(name string) bool {
+		a, known := in.state.Alert(forestall.Alert{Name: name, Subject: string(node)}.Key())
+		return known && a.Ended.IsZero() && in.now.Sub(a.Since) >= consequencesWithin
+	}
+	return !in.view.Nodes[node].Connected && !in.state.Parked(node) && !old("AgentSilent") && !old(nodeLost)
+}
+
+func groupsOn(s fsm.State, node forestall.NodeID) (groups []forestall.GroupID) {
+	for _, r := range s.ResourcesOn(node) {
+		groups = append(groups, r.Group)
+	}
+	slices.Sort(groups)
+	return slices.Compact(groups)
+}
+
+// nodeLosses returns a NodeLost for each node that has a consequence among the firing alerts. It lasts while further ones can follow.
+func (in ruleInput) nodeLosses(firing []forestall.Alert) (out []forestall.Alert) {
+	lost := map[forestall.NodeID][]forestall.GroupID{} // the groups with such an alert
+	for _, a := range in.state.Alerts() {
+		if a.Name == nodeLost && a.Ended.IsZero() && in.justLost(a.Node) {
+			lost[a.Node] = nil
+		}
+	}
+	for _, a := range firing {
+		if a.FollowsNodeLoss() {
+			lost[a.Node] = append(lost[a.Node], a.Group)
+		}
+	}
+	for _, node := range slices.Sorted(maps.Keys(lost)) {
+		groups := append(groupsOn(in.state, node), lost[node]...)
+		slices.Sort(groups)
+		summary := fmt.Sprintf("%s has stopped reporting; forestall status shows what its groups need", node)
+		if in.view.Nodes[node].Connected {
+			summary = fmt.Sprintf("%s reports again, but not all of its groups have recovered", node)
+		}
+		if len(groups) > 0 {
+			summary += culprit.Affects + groupNames(slices.Compact(groups))
+		}
+		out = append(out, forestall.Alert{Name: nodeLost, Severity: "critical", Node: node, Subject: string(node), Summary: summary})
+	}
+	return out
+}

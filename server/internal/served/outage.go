@@ -1,0 +1,117 @@
+package served
+
+import (
+	"slices"
+	"time"
+)
+
+const (
+	// FailingShare is the share of failed requests from which a second belongs to an outage.
+	FailingShare = 0.02
+	// outageGap is how long the routers must count no trouble for an outage to end.
+	outageGap = 5 * time.Second
+	// OutagesKeptFor leaves time to store them.
+	OutagesKeptFor = 10 * time.Minute
+	maxOutages     = 64
+)
+
+// Count is what the routers of a group have reported in about one second.
+type Count struct {
+	Done, Failed int
+	// Waiting is how long a request without a response has waited, if one is queued or overdue.
+	Waiting time.Duration
+	// Partial is true if a router with clients has not reported.
+	Partial bool
+}
+
+// Outage is a period in which a noticeable share of a group's requests failed, or none completed. Its JSON form is stored.
+type Outage struct {
+	From time.Time `json:"from"`
+	To   time.Time `json:"to"`
+	// Downtime is the part of it in which no request completed.
+	Downtime time.Duration `json:"downtime,omitempty"`
+	Failed   int           `json:"failed,omitempty"`
+	// Partial is true if the figures lack the clients of a router, or the beginning.
+	Partial bool `json:"partial,omitempty"`
+	Open    bool `json:"-"`
+}
+
+// Outages finds the outages of one group in its counts. The zero value has none.
+type Outages struct {
+	all                        []Outage
+	firstAt, doneAt, partialAt time.Time
+	countedTo                  time.Time // the end of the downtime so far
+}
+
+// Add records the counts of the second that ends now.
+func (o *Outages) Add(c Count, now time.Time) {
+	if o.firstAt.IsZero() {
+		o.firstAt, c.Partial = now, c.Partial || c.Done == 0
+	}
+	if c.Partial {
+		o.partialAt = now
+	}
+	o.all = slices.DeleteFunc(o.all, func(past Outage) bool { return now.Sub(past.To) > OutagesKeptFor })
+	n := len(o.all)
+	if n > 0 && now.Sub(o.all[n-1].To) > outageGap {
+		o.all[n-1].Open = false
+	}
+	// Downtime lasts from one response to the next, unless the clients were idle before or after it.
+	down := c.Done == 0 && (c.Failed > 0 || c.Waiting > 0)
+	if n > 0 && c.Done > 0 && o.all[n-1].Open && o.countedTo.After(o.doneAt) {
+		last := &o.all[n-1]
+		last.Downtime, last.To, o.countedTo = last.Downtime+now.Sub(o.countedTo), now, now
+	}
+	if down || c.Failed > 0 && float64(c.Failed) >= FailingShare*float64(c.Done+c.Failed) {
+		began := now.Add(-max(c.Waiting, time.Second))
+		if down && began.Sub(o.doneAt) <= outageGap || o.doneAt.After(began) {
+			began = o.doneAt
+		}
+		if n == 0 || !o.all[n-1].Open && n < maxOutages {
+			o.all = append(o.all, Outage{From: later(began, o.countedTo)})
+		}
+		last := &o.all[len(o.all)-1]
+		if down && last.Open { // a second without any count continues it
+			began = o.doneAt
+		}
+		if down {
+			last.Downtime, o.countedTo = last.Downtime+now.Sub(later(began, o.countedTo)), now
+		}
+		last.To, last.Open, last.Failed = now, true, last.Failed+c.Failed
+	}
+	if n := len(o.all); n > 0 && o.all[n-1].Open && now.Sub(o.partialAt) <= outageGap {
+		o.all[n-1].Partial = true
+	}
+	if c.Done > 0 {
+		o.doneAt = now
+	}
+}
+
+// List returns the recent outages, oldest first.
+func (o *Outages) List() []Outage { return slices.Clone(o.all) }
+
+// During returns the sum of the outages that overlap a period. counted is false if there is none, and the routers could have missed one.
+func (o *Outages) During(from, to time.Time) (total Outage, counted bool) {
+	all := slices.DeleteFunc(o.List(), func(x Outage) bool { return x.To.Before(from) || x.From.After(to) })
+	if len(all) > 0 {
+		return Sum(all), true
+	}
+	return Outage{}, o.firstAt.Before(from) && o.partialAt.Before(from) && o.doneAt.After(to)
+}
+
+// Sum joins outages, of which there must be at least one.
+func Sum(all []Outage) Outage {
+	total := all[0]
+	for _, o := range all[1:] {
+		total.To, total.Open = o.To, o.Open
+		total.Downtime, total.Failed, total.Partial = total.Downtime+o.Downtime, total.Failed+o.Failed, total.Partial || o.Partial
+	}
+	return total
+}
+
+func later(a, b time.Time) time.Time {
+	if a.After(b) {
+		return a
+	}
+	return b
+}

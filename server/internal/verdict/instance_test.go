@@ -1,0 +1,30 @@
+package verdict
+
+import (
+	"testing"
+	"time"
+
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/server/internal/facts"
+)
+
+func TestSlowRequestIsAnOutageOnlyIfItLastsOrClientsGiveUp(t *testing.T) {
+	for name, c := range map[string]struct {
+		lasted time.Duration
+		loss   facts.Service
+		serves bool
+	}{
+		"clients wait":      {6 * time.Second, facts.Service{Cause: facts.ByRequest}, true},
+		"clients give up":   {6 * time.Second, facts.Service{Cause: facts.ByRequest, GivenUp: true}, false},
+		"clients wait long": {11 * time.Second, facts.Service{Cause: facts.ByRequest}, false},
+		"a slow start":      {6 * time.Second, facts.Service{Cause: facts.ByInstance}, false},
+	} {
+		c.loss.Down, c.loss.Since = true, time.Unix(1e9, 0)
+		now := c.loss.Since.Add(c.lasted)
+		seen := &facts.Observation{At: now, Running: "yes", FailingFrom: []forestall.NodeID{"n1"}, SilentSince: c.loss.Since, Service: c.loss}
+		seen.Busy, seen.BusyFor = true, forestall.Duration(30*time.Second)
+		if got, why := serves(&forestall.Resource{Role: forestall.RoleServing}, seen, now); got != c.serves {
+			t.Errorf("%s: serves: %t (%v)", name, got, why)
+		}
+	}
+}

@@ -1,0 +1,170 @@
+// Package verdict decides whether a group serves its clients, and why not. The planner, the alerts and the diagnosis
+// read its result, and form no opinion of their own (docs/adr/0329). It has no clock and does no I/O.
+package verdict
+
+import (
+	"slices"
+	"time"
+
+	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/problem"
+	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/facts"
+)
+
+const (
+	// pauseAtMost is how long a planned operation may leave a group without a serving instance.
+	pauseAtMost = 10 * time.Second
+	// startsWithin is how soon the planner begins to start a new group.
+	startsWithin = 3 * time.Second
+)
+
+// Input is all that a verdict depends on. Seen must cover the group and those on which it depends.
+type Input struct {
+	State fsm.State
+	Seen  map[forestall.ResourceID]facts.Observation
+	Now   time.Time
+}
+
+// Verdict is what the clients of a group get. That of a group that should not serve is the zero value.
+type Verdict struct {
+	// Members are the active instances, except those that an operation has paused.
+	Members []Member
+	// Serving also counts the standbys that take diverted requests.
+	Serving int
+	// Faults are those of the members, or else that of the last active instance. Those that end the service come first.
+	Faults []problem.Problem
+	// Cause is a cause of the group's trouble that no repair of an instance would remove. Its Kind is empty if none is established.
+	Cause problem.Problem
+	// CommitsWait and Overload have a Kind if the clients of a serving instance suffer from that.
+	CommitsWait, Overload problem.Problem
+	// FailedStart is the last attempt to start a missing instance, if that has failed.
+	FailedStart forestall.Operation
+}
+
+// Member is the verdict on one active instance.
+type Member struct {
+	*forestall.Resource
+	Serves bool
+	Fault  problem.Problem // its Kind is empty if there is none
+	Lost   facts.Service
+}
+
+// Down reports whether the group should serve, and none of its instances does.
+func (v *Verdict) Down() bool { return v.Serving == 0 && len(v.Faults) > 0 }
+
+// Critical reports whether most clients do not get their work done.
+func (v *Verdict) Critical() bool {
+	return v.Down() || v.CommitsWait.Kind != "" || v.Overload.Kind != ""
+}
+
+// Judge returns the verdict on g.
+func Judge(in Input, g forestall.Group) Verdict {
+	v := in.judgeInstances(g)
+	v.Cause = in.cause(g, &v)
+	return v
+}
+
+func (in Input) judgeInstances(g forestall.Group) (v Verdict) {
+	if g.Deleting || g.Spec.Stopped() {
+		return v
+	}
+	op, _ := in.State.Operation(g.Operation)
+	if op.State.Final() {
+		op = forestall.Operation{}
+	}
+	resources := in.State.ResourcesOf(g.Spec.ID)
+	var restarting *forestall.Resource
+	for i := range resources {
+		r := &resources[i]
+		if in.Seen[r.ID].StandsIn {
+			v.Serving++
+		}
+		switch {
+		case !r.IsActive(), r.Stopped && op.ID != "":
+		case fsm.Restarting(op) == r.ID && r.Health != forestall.HealthFailed:
+			restarting = r
+		default:
+			in.addMember(&v, g, r)
+		}
+	}
+	if restarting != nil && v.Serving == 0 && in.Now.Sub(op.StepSince) > pauseAtMost {
+		in.addMember(&v, g, restarting)
+	}
+	if v.Serving < g.Spec.WithDefaults().Instances {
+		v.FailedStart = in.lastFailedStart(g.Spec.ID, v.Faults)
+	}
+	if len(v.Members)+v.Serving == 0 && restarting == nil && (v.FailedStart.ID != "" || in.expectsInstance(g, op)) {
+		v.Faults = append(v.Faults, in.lastFailure(g, resources, op.Source))
+	}
+	return v
+}
+
+func (in Input) addMember(v *Verdict, g forestall.Group, r *forestall.Resource) {
+	seen := in.Seen[r.ID]
+	seen.DeclinesWrites = seen.DeclinesWrites && !g.Spec.Capabilities().Frozen
+	m := Member{Resource: r, Lost: seen.Service}
+	m.Serves, m.Fault = serves(r, &seen, in.Now)
+	switch v.Members = append(v.Members, m); {
+	case !m.Serves:
+		ahead := len(slices.DeleteFunc(slices.Clone(v.Members), func(m Member) bool { return m.Serves })) - 1
+		v.Faults = slices.Insert(v.Faults, ahead, m.Fault)
+	case m.Fault.Kind != "":
+		v.Faults = append(v.Faults, m.Fault)
+	}
+	if m.Serves {
+		v.Serving++
+	}
+	if seen.Overload != "" {
+		v.Overload = problem.Problem{Kind: problem.Overloaded, Subject: string(g.Spec.ID), Note: seen.Overload}
+	}
+	if n := seen.AwaitedStandbys; n > 0 && r.Role == forestall.RoleWriter && g.Spec.Capabilities().Sync.Standbys > 0 {
+		v.CommitsWait = problem.Problem{Kind: problem.CommitsWait, Subject: string(r.ID), Node: string(r.Node), Value: float64(n)}
+	}
+}
+
+// expectsInstance reports whether g should have an active instance now. op is its running operation.
+func (in Input) expectsInstance(g forestall.Group, op forestall.Operation) bool {
+	runs := op.ID != "" && op.State != forestall.AwaitingApproval
+	switch {
+	case g.Recovery != nil: // the state may lack instances that run
+		return false
+	case len(g.Route.Endpoints) == 0:
+		leftAlone := g.ExternalPrimary() != "" || g.Spec.WithDefaults().Policy.Autonomy == forestall.Observe
+		return !leftAlone && !runs && in.Now.Sub(g.CreatedAt) > startsWithin
+	case op.Kind == forestall.StartVM, op.Kind == forestall.StopVM:
+		return false
+	}
+	planned := runs && !op.Escalated && op.Kind != forestall.Failover && op.Kind != forestall.Restart && op.Kind != forestall.PreProvision
+	return !planned || in.Now.Sub(op.StepSince) > pauseAtMost
+}
+
+// lastFailure returns the fault of the resource that failed last, or of source if that has failed.
+func (in Input) lastFailure(g forestall.Group, resources []forestall.Resource, source forestall.ResourceID) problem.Problem {
+	var last *forestall.Resource
+	for i := range resources {
+		r := &resources[i]
+		if r.Health == forestall.HealthFailed && (last == nil || r.ID == source || last.ID != source && r.HealthSince.After(last.HealthSince)) {
+			last = r
+		}
+	}
+	if last == nil {
+		return problem.Problem{Kind: problem.NoInstance, Subject: string(g.Spec.ID)}
+	}
+	return facts.FailureOf(last, new(in.Seen[last.ID]), in.Now)
+}
+
+// lastFailedStart returns the latest attempt to give a group an instance, unless that has succeeded or belongs to an earlier incident.
+func (in Input) lastFailedStart(id forestall.GroupID, faults []problem.Problem) (last forestall.Operation) {
+	for op := range in.State.History(id) {
+		starts := op.Kind == forestall.Restart || op.Kind == forestall.Failover || op.Kind == forestall.PreProvision || op.Kind == forestall.StartVM
+		if starts && op.State.Final() && op.State != forestall.Cancelled {
+			last = op
+		}
+	}
+	earlier := len(faults) > 0 && faults[0].Since.Sub(last.EndedAt) > time.Minute
+	if last.Error == "" || last.State == forestall.Succeeded || last.Code != "" || earlier {
+		return forestall.Operation{}
+	}
+	return last
+}
