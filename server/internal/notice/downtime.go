@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/problem"
 	"github.com/forestall/forestall/server/internal/served"
 )
 
@@ -34,7 +35,8 @@ func (n *Notice) AddDowntime(op forestall.Operation, counts Counts, now time.Tim
 	case op.Kind == forestall.Migrate && paused > 0 && down == 0:
 		n.setDowntime(paused, "%s, for which the guest was paused", paused.Round(time.Millisecond))
 	case !counted:
-		n.Downtime = fmt.Sprintf("%s; the %s took %s", notMeasured, noun(op.Kind), max(0, op.EndedAt.Sub(op.CreatedAt)).Round(time.Second/10))
+		took := max(0, op.EndedAt.Sub(op.CreatedAt)).Round(time.Second / 10)
+		n.Downtime = fmt.Sprintf("%s; the %s took %s", notMeasured, problem.Noun(op.Kind), took)
 	case continues:
 		n.Downtime = fmt.Sprintf("%s so far; the outage continues", down)
 	case o.Partial:

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/internal/problem"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/diagnosis"
 	"github.com/forestall/forestall/server/internal/facts"
@@ -151,13 +152,9 @@ func (e ended) summary(from, to string) string {
 	case forestall.Succeeded:
 		return fmt.Sprintf("%s %s%s", e.Group, pastTense[e.Kind], where)
 	case forestall.Undone:
-		return fmt.Sprintf("the %s of %s%s was rolled back", noun(e.Kind), e.Group, where)
+		return fmt.Sprintf("the %s of %s%s was rolled back", problem.Noun(e.Kind), e.Group, where)
 	}
-	return fmt.Sprintf("the %s of %s%s failed", noun(e.Kind), e.Group, where)
-}
-
-func noun(k forestall.OperationKind) string {
-	return strings.Replace(string(k), "migrate", "migration", 1)
+	return fmt.Sprintf("the %s of %s%s failed", problem.Noun(e.Kind), e.Group, where)
 }
 
 // verb returns the name of a step without its number and attempt.
