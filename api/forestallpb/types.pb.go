@@ -10475,7 +10475,7 @@ type EndpointStatus struct {
 	WaitedMicros  uint64                 `protobuf:"varint,83,opt,name=waited_micros,json=waitedMicros,proto3" json:"waited_micros,omitempty"` // total time that they waited for the endpoint
 	Retried       uint64                 `protobuf:"varint,84,opt,name=retried,proto3" json:"retried,omitempty"`                               // those of errors and failed that the client did not get, because the router tried again
 	Writes        uint64                 `protobuf:"varint,85,opt,name=writes,proto3" json:"writes,omitempty"`                                 // INSERT, UPDATE, DELETE and MERGE statements that a PostgreSQL server has completed
-	Declined      uint64                 `protobuf:"varint,86,opt,name=declined,proto3" json:"declined,omitempty"`                             // statements that it has rejected as read-only, or for a fault of its own
+	Declined      uint64                 `protobuf:"varint,86,opt,name=declined,proto3" json:"declined,omitempty"`                             // statements that it has rejected as read-only
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

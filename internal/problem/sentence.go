@@ -86,7 +86,7 @@ func (p Problem) Predicate() string {
 		return "cannot store writes" + note
 	case WritesFrozen:
 		if p.Name == "" {
-			return "rejects most writes"
+			return "rejects most writes as read-only"
 		}
 		return "rejects writes, because " + p.Name + " is on"
 	case Busy:
@@ -183,7 +183,7 @@ func (p Problem) Advice() string {
 		return "free or repair the storage of " + p.Subject + " on " + p.Node
 	case WritesFrozen:
 		if p.Name == "" {
-			return `read the errors in the log of ` + p.Subject + `; for "read-only transaction", list the settings of databases and roles with \drds`
+			return `look for default_transaction_read_only in the output of \drds in psql, and in the settings of the clients`
 		}
 		return "unless the freeze is intended, turn that setting off with ALTER SYSTEM RESET or in postgresql.conf, and reload"
 	case KeepsFailing:

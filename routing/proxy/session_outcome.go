@@ -85,11 +85,10 @@ func (s *session) trackLogin(b *server, m message) {
 	}
 }
 
-var (
-	writeTags = []string{"INSERT ", "UPDATE ", "DELETE ", "MERGE "}
-	// declining lists the SQLSTATEs of a read-only transaction, a full disk, a lack of memory, a system error and an internal error.
-	declining = []string{"25006", "53100", "53200", "58", "XX"}
-)
+var writeTags = []string{"INSERT ", "UPDATE ", "DELETE ", "MERGE "}
+
+// readOnlyTransaction is the only SQLSTATE that proves a statement to be a write. A query can fill a disk too.
+const readOnlyTransaction = "25006"
 
 // countStatement follows a message of the server after the login.
 func (l *link) countStatement(m message) {
@@ -99,7 +98,7 @@ func (l *link) countStatement(m message) {
 			l.e.seen.writes.Add(1)
 		}
 	case 'E':
-		if code := errorFields(m.body)['C']; slices.ContainsFunc(declining, func(prefix string) bool { return strings.HasPrefix(code, prefix) }) {
+		if errorFields(m.body)['C'] == readOnlyTransaction {
 			l.e.seen.declined.Add(1)
 		}
 	case 'Z':

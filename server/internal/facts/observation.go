@@ -63,7 +63,7 @@ type Observation struct {
 	Unchecked bool `json:"unchecked,omitempty"`
 	// Rejecting is true if it returns server errors for requests of a kind that it has never served.
 	Rejecting bool `json:"rejecting,omitempty"`
-	// DeclinesWrites is true if a database has recently rejected more statements, for reasons of its own, than it has completed writes.
+	// DeclinesWrites is true if a database has recently rejected more writes as read-only than it has completed.
 	DeclinesWrites bool `json:"declines_writes,omitempty"`
 	// StandsIn is true for a standby that has recently served diverted requests.
 	StandsIn bool `json:"stands_in,omitempty"`
