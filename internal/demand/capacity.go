@@ -113,9 +113,6 @@ func (l *learner) measure(now time.Time) {
 	// Fast errors also raise the rate of clients that wait for each response. An instance that sheds load keeps its throughput.
 	sheds := l.sheds && l.done.seconds >= strainMemory.Seconds() && l.done.rate() >= 0.8*l.rate()
 	working := (l.queues && l.peak >= 0.8*l.rate() || sheds) && l.done.sum > 0
-	if !l.byDemand && now.Sub(l.since) > calmAfter {
-		l.otherCauseAt = now
-	}
 	l.compared = l.compared || l.Served > 0 || l.Basis == Declared
 	if l.byDemand = l.byDemand || demanding && working && l.Reduced == 0; l.byDemand && working && l.freshAt.IsZero() && !l.lowered {
 		l.Rate, l.Basis, l.MeasuredAt = l.throughput(), ByOverload, now

@@ -62,15 +62,13 @@ type episode struct {
 	first       string    // the first such instance
 	several     bool      // there have been others
 	// queues is true if requests were completed late. A hung instance, or one hanging page, completes none late.
-	queues   bool
-	sheds    bool // requests get an error at once
-	byDemand bool // the demand has risen
-	compared bool // with a demand that the instances are known to have served, or with a declared capacity
-	// otherCauseAt is the last time at which a lasting episode showed no rise. The backlog of a stall looks like one.
-	otherCauseAt time.Time
-	timedOutAt   time.Time
-	fresh        Instance // the counts of the newest instance in its first seconds, if it was added during the episode
-	freshAt      time.Time
+	queues     bool
+	sheds      bool // requests get an error at once
+	byDemand   bool // the demand has risen
+	compared   bool // with a demand that the instances are known to have served, or with a declared capacity
+	timedOutAt time.Time
+	fresh      Instance // the counts of the newest instance in its first seconds, if it was added during the episode
+	freshAt    time.Time
 }
 
 // throughput returns what a saturated instance serves. The mean is more exact, but falls to nothing when

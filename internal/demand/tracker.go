@@ -85,15 +85,10 @@ func (t *Tracker) Unexplained() bool { return t.strained() && !t.learner.queues 
 // Without a measured rise of the demand, that takes several instances at once, because a single one may be faulty.
 func (t *Tracker) Overload() (lasted time.Duration, lost float64) {
 	l := &t.learner
-	switch {
-	case l.queues && l.several && t.serving > 1 && l.behind():
-		lasted = l.last.Sub(l.since)
-	case l.byDemand && l.compared:
-		lasted = l.last.Sub(cmp.Or(l.otherCauseAt, l.since))
-	default:
+	if !(l.byDemand && l.compared) && !(l.queues && l.several && t.serving > 1 && l.behind()) {
 		return 0, 0
 	}
-	return lasted, t.lost.value / max(t.lost.value+t.done.value, 1e-9)
+	return l.last.Sub(l.since), t.lost.value / max(t.lost.value+t.done.value, 1e-9)
 }
 
 // HighLoad is the utilization from which requests queue noticeably.
