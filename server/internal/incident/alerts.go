@@ -63,6 +63,9 @@ func (r *record) addAlerts() {
 		summary := problem.Gist(a.Summary)
 		if !slices.Contains(redundant, a.Name) {
 			r.add(entry{at: a.Since, kind: "alert", severity: a.Severity, text: a.Name + " fired: " + summary, detail: a.Summary})
+			if a.FollowsNodeLoss() { // its node may still be lost
+				a.Node = ""
+			}
 			if !a.Ended.IsZero() {
 				r.add(entry{at: a.Ended, kind: "recovery", severity: info, text: a.Name + " was resolved" + problem.Prefixed(" for ", string(a.Node))})
 			}

@@ -42,7 +42,7 @@ func (in Input) dependencyFault(id forestall.GroupID) problem.Problem {
 		p.Since = v.Faults[0].Since
 	case g.Spec.Stopped(), v.CommitsWait.Kind != "":
 	case len(v.Members) > 0 && !slices.ContainsFunc(v.Members, func(m Member) bool { return !returning(m) }):
-		p.Note = "has only just returned"
+		p.Note = "fails requests, or has only just returned"
 	default:
 		return problem.Problem{}
 	}

@@ -14,6 +14,6 @@ func awaitsDependency(k *situation.Group) bool {
 }
 
 func awaitDependency(k *situation.Group) situation.Proposal {
-	why := fmt.Sprintf("%s fails while its dependency %s is down or has only just returned", k.Source.ID, k.In.Status.AwaitedDependency)
+	why := fmt.Sprintf("%s fails while its dependency %s is failing or has only just returned", k.Source.ID, k.In.Status.AwaitedDependency)
 	return situation.Proposal{Source: k.Source, Why: why + "; a repair begins if the fault outlasts that"}
 }
