@@ -16,6 +16,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/drivers/owned"
+	"github.com/forestall/forestall/internal/host/portlock"
 )
 
 // The WAL handoff gives a standby the WAL that a failed primary wrote but did not
@@ -78,7 +79,7 @@ func (s *server) offerWAL(address string) {
 	ctx, cancel := context.WithTimeout(context.Background(), handoffOffer)
 	end := sync.OnceFunc(func() {
 		cancel()
-		if err := listener.Close(); err != nil {
+		if err := portlock.Close(listener.(*net.TCPListener)); err != nil {
 			log.Warn("cannot close the WAL handoff listener", "err", err)
 		}
 	})

@@ -58,3 +58,11 @@ func Probe(network, address string) error {
 	}
 	return socket.Close()
 }
+
+// Close closes l and frees its port, even if a child process holds the socket between fork and exec.
+func Close(l *net.TCPListener) error {
+	if raw, err := l.SyscallConn(); err == nil { // otherwise it is already closed
+		_ = raw.Control(func(fd uintptr) { _ = syscall.Shutdown(int(fd), syscall.SHUT_RDWR) })
+	}
+	return l.Close()
+}

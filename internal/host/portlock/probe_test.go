@@ -35,3 +35,21 @@ func TestProbedAddressIsFreeWhileProcessesStart(t *testing.T) {
 		}
 	}
 }
+
+func TestClosedListenerFreesItsPortWhileAChildHoldsIt(t *testing.T) {
+	l, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 78)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	inherited, err := l.File()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer inherited.Close()
+	if err := Close(l); err != nil {
+		t.Fatal(err)
+	}
+	if err := Probe("tcp", l.Addr().String()); err != nil {
+		t.Error(err)
+	}
+}
