@@ -62,12 +62,28 @@ func (d *Driver) checkLink(ctx context.Context, ref drivers.Ref, p resourceDir, 
 		// After a diskless full synchronization, the link can be up for a second before the source streams.
 		// This message shows when it does. On an error, the source's periodic ping has the same effect.
 		_, _ = from.conn.Do(remote, "PUBLISH", "__forestall__:sync", "")
+	case s.idle >= silentAfter && l.lag > 0 && uint64(l.lag) <= from.backlog/2: // a new connection needs no full synchronization
+		err = dropStalledLink(ctx, c)
 	}
 	l.fault = d.checkSyncRestarts(remote, p, from, s)
 	if stored, _ := d.pointing.Load(p.String()); stored != nil && !s.linked {
 		l.fault = stored.(error)
 	}
 	return l, err
+}
+
+// dropStalledLink makes a replica reconnect if it still receives nothing, although its source responds and has new writes.
+// After an outage of the network, TCP's back-off can stall the old connection until repl-timeout.
+func dropStalledLink(ctx context.Context, c *resp.Conn) error {
+	const inFlight = 100 * time.Millisecond
+	if err := owned.Sleep(ctx, inFlight); err != nil {
+		return err
+	}
+	s, err := queryState(ctx, c)
+	if err != nil || s.idle < silentAfter {
+		return err
+	}
+	return run(ctx, c, []string{"CLIENT", "KILL", "TYPE", "master"})
 }
 
 // beingReleased reads the state file again, because a release may have begun or ended during a status check.

@@ -72,6 +72,8 @@ type state struct {
 	login   string // the user as which it replicates
 
 	replicas, fullSyncs uint64 // connected now; served since its start
+	idle                uint64 // seconds since a replica last received anything
+	backlog             uint64 // bytes that a partial resynchronization can get from it
 }
 
 // position returns the replication position. It is zero if the timeline is unknown or the data
@@ -197,6 +199,8 @@ func parse(info map[string]string) (state, error) {
 	}
 	s.replicas, _ = strconv.ParseUint(info["connected_slaves"], 10, 64) // both are only used in a diagnosis
 	s.fullSyncs, _ = strconv.ParseUint(info["sync_full"], 10, 64)
+	s.idle, _ = strconv.ParseUint(info["master_last_io_seconds_ago"], 10, 64) // -1 or missing without a link
+	s.backlog, _ = strconv.ParseUint(info["repl_backlog_histlen"], 10, 64)
 	field := "master_repl_offset"
 	if !s.writer {
 		field = "slave_repl_offset"
