@@ -23,11 +23,12 @@ const (
 type relayMeter struct {
 	*meter
 	connected time.Time
-	timed     bool    // the first request's latency is recorded; a server's greeting may precede that request
-	turns     int     // responses so far
-	mysql     bool    // the server has greeted as MySQL does
-	statement bool    // the latest request belongs to the login or the first statements of MySQL, and must get a response
-	result    outcome // of the connection
+	timed     bool          // the first request's latency is recorded; a server's greeting may precede that request
+	turns     int           // responses so far
+	mysql     bool          // the server has greeted as MySQL does
+	statement bool          // the latest request belongs to the login or the first statements of MySQL, and must get a response
+	spent     time.Duration // by the client, in waiting for the responses so far
+	result    outcome       // of the connection
 	taken     pace.Turns
 }
 
@@ -116,6 +117,7 @@ func (m *relayMeter) onResponse(chunk []byte) {
 			m.session.Answer(now.Sub(m.asked))
 		}
 		m.responded(asked && !m.timed, now)
+		m.spent += m.waited
 		if asked && !m.timed && status == 0 {
 			m.durations.Add(m.waited - m.rtt)
 		}
@@ -187,7 +189,7 @@ func (m *relayMeter) onClientEnd() {
 	m.update(func(now time.Time) {
 		if m.taken.Reset(); m.giveUp(now) == unanswered {
 			m.fail(unanswered, now)
-		} else if m.statement && !m.asked.IsZero() && now.Sub(m.asked) >= pace.MinWait {
+		} else if m.statement && !m.asked.IsZero() && m.spent+now.Sub(m.asked) >= pace.MinWait {
 			m.open, m.kind = true, pace.KindOf("SQL", "") // unfamiliar, because it may have been a long query
 			m.fail(unanswered, now)
 		}

@@ -66,20 +66,22 @@ func TestOpenSessionsStallOnlyWithoutTheirUsualResponses(t *testing.T) {
 
 func TestMySQLStatementWhoseClientGivesUpIsAnUnfamiliarFailure(t *testing.T) {
 	for name, c := range map[string]struct {
-		request string
-		wait    time.Duration
-		want    uint64
+		request     string
+		login, wait time.Duration
+		want        uint64
 	}{
-		"a query":           {strings.Repeat("x", 60), 4 * time.Second, 1},
-		"a canceled query":  {strings.Repeat("x", 60), time.Millisecond, 0},
-		"closing a handle":  {"\x05\x00\x00\x00\x19\x01\x00\x00\x00", time.Minute, 0},
-		"the same with TLS": {strings.Repeat("x", 38), time.Minute, 0},
+		"a query":            {strings.Repeat("x", 60), 0, 4 * time.Second, 1},
+		"after a slow login": {strings.Repeat("x", 60), 3900 * time.Millisecond, 100 * time.Millisecond, 1},
+		"a canceled query":   {strings.Repeat("x", 60), 0, time.Millisecond, 0},
+		"closing a handle":   {"\x05\x00\x00\x00\x19\x01\x00\x00\x00", time.Second, time.Minute, 0},
+		"the same with TLS":  {strings.Repeat("x", 38), time.Second, time.Minute, 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			e := newEndpoint("a")
 			m := newRelayMeter(&meter{tally: &e.seen, usual: new(pace.Table)}, false)
 			m.onResponse([]byte("\x05\x00\x00\x00\x0a8.0\x00"))
 			m.onRequest([]byte("login"))
+			time.Sleep(c.login)
 			m.onResponse([]byte("ok"))
 			m.onRequest([]byte(c.request))
 			time.Sleep(c.wait)
