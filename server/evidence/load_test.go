@@ -53,5 +53,9 @@ func TestRequestsThatWaitForALinkOrAStandbyAreNoQueue(t *testing.T) {
 		if sample, _ := s.TakeLoad("shop", []forestall.ResourceID{"a"}, at(1)); (len(sample.Instances) == 1) != (name == "none") {
 			t.Errorf("%s: %+v", name, sample)
 		}
+		s.resources["a"].observed.Data = nil
+		if sample, _ := s.TakeLoad("shop", []forestall.ResourceID{"a"}, at(4)); (len(sample.Instances) == 1) != (name == "none") {
+			t.Errorf("the backlog after %s: %+v", name, sample)
+		}
 	}
 }
