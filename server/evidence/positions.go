@@ -121,17 +121,28 @@ func (g *group) noteGrants(r *resource, own *standbyPositions, granted forestall
 
 // windowOf returns for how long a standby may lack what the primary r reports at a time, or 0 if that position
 // does not count. A primary that fails the probes of all other nodes but accepts their connections, as when it
-// drops large packets, may still serve small writes. Its failover gets all the time that the policy allows.
+// drops large packets, may still serve small writes. Its failover gets all the time that the policy allows to begin.
 func (p *positions) windowOf(r *resource, at time.Time) time.Duration {
 	switch {
 	case p.counts(r, true, false, at):
 		return recentWrites + reportInterval
-	case slices.ContainsFunc(r.evidence, func(e forestall.Evidence) bool {
+	case (p.failedAt.IsZero() || p.blocked) && slices.ContainsFunc(r.evidence, func(e forestall.Evidence) bool {
 		return e.Vantage != r.owner && e.Failure.TimedOut() && at.Sub(e.At) <= TTL
 	}):
 		return recentWrites + TTL - reportInterval/2
 	}
 	return 0
+}
+
+// outrunsStandbys reports whether the failover of such a primary cannot wait for a longer tolerance, because its standbys
+// would then lack too much.
+func (g *group) outrunsStandbys(id forestall.ResourceID, r *resource, seen *scheduler.Observation, now time.Time) bool {
+	var replicatedAt time.Time
+	for _, p := range g.progress {
+		replicatedAt = latest(replicatedAt, p.At)
+	}
+	onlyConnects := seen.Unreachable && seen.Failure.TimedOut() && now.Sub(r.service.linkAt) <= reportInterval
+	return id == g.primary && r.acceptsLoss && onlyConnects && min(r.service.Outage, now.Sub(replicatedAt)) >= recentWrites
 }
 
 // counts reports whether the standbys must reach a position of the primary r. While no other node reaches it, its

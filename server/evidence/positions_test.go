@@ -18,6 +18,8 @@ type asyncPair struct {
 	leader         *Store
 	maxLag         forestall.Bytes
 	onControlLoss  string
+	grace          time.Duration
+	failover       forestall.Autonomy
 	second, writes int
 	written, has   uint64
 	granted        forestall.StandbyPositions
@@ -51,6 +53,10 @@ func newAsyncPair(t *testing.T) *asyncPair {
 func (p *asyncPair) Groups() iter.Seq[forestall.Group] {
 	spec := forestall.GroupSpec{ID: "shop", Kind: forestall.Database, Driver: "postgres", Postgres: &forestall.PostgresSpec{}}
 	spec.Policy.OnFailure.MaxLag, spec.Policy.OnControlLoss = p.maxLag, p.onControlLoss
+	if p.failover != "" {
+		spec.Policy.OnFailure.Grace = forestall.Duration(p.grace)
+		spec.Policy.AutonomyFor = map[forestall.OperationKind]forestall.Autonomy{forestall.Failover: p.failover}
+	}
 	return slices.Values([]forestall.Group{{Spec: spec}})
 }
 

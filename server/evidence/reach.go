@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/server/internal/facts"
 	"github.com/forestall/forestall/server/scheduler"
 )
 
@@ -63,6 +64,7 @@ type reach struct {
 
 	startLimit   time.Duration
 	keepsWriting bool // as a primary, it needs no lease
+	acceptsLoss  bool // its failover is automatic, and loses its recent writes
 
 	routed      bool               // it is an active instance
 	restartable bool               // it is a service that Forestall starts
@@ -84,6 +86,7 @@ func (r *reach) describe(m forestall.Resource, spec forestall.GroupSpec, members
 	r.selfSufficient = r.watched && spec.WriterPolicy == forestall.Multi && !can.RoleCommands && (m.IsActive() || m.Tier == forestall.Hot)
 	r.runningWorker = (m.IsActive() || m.Role == forestall.RoleStandby && m.Tier == forestall.Hot) && spec.IsWorker()
 	r.startLimit, r.keepsWriting = spec.StartLimit(), spec.Policy.OnControlLoss == forestall.KeepWriting
+	r.acceptsLoss = facts.LeastLoss(&can) == facts.LossRecent && facts.AcceptedLoss(&spec.Policy) == facts.LossRecent
 	l := spec.Listen
 	r.listen = l
 	r.metered = l != nil && l.Protocol != "" && l.Protocol != forestall.ProtocolTCP && l.TLS != forestall.TLSPass

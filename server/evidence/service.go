@@ -27,6 +27,7 @@ type measurement struct {
 	cutOff   bool // the probes have shown a total loss, and have not recovered
 	// When the probes last showed a loss, and one that the host's link explains.
 	probedAt, linkAt time.Time
+	commitsWaitedAt  time.Time // for a synchronous standby
 	busyAt           time.Time // a probe last found a database busy, as when it has no free connection
 	blockedAt        time.Time // see blockedByClient and poolWaits
 	blockedBy        facts.Culprit
@@ -154,6 +155,10 @@ func (s *Store) observeService(g *group, id forestall.ResourceID, r *resource, s
 		m.dueSince, m.trial, m.sharedAt = time.Time{}, trial{}, time.Time{}
 		return
 	}
+	urgent := g.outrunsStandbys(id, r, seen, now)
+	if urgent { // the average over a long tolerance lags behind
+		m.Recent = max(m.Recent, m.Outage.Seconds()/now.Sub(m.OutageSince).Seconds())
+	}
 	loss := facts.Service{Since: m.Since, Lost: int(100 * m.Recent), Errors: c.lastError.After(m.Since) && !m.probedAt.After(m.Since)}
 	continues := now.Sub(m.LostAt) <= min(2*reportInterval, m.LostAt.Sub(m.Since)/10) || now.Sub(m.trial.futileAt) <= reportTimeout
 	loss.Down = m.Recent >= mostLost && (continues || m.Outage > 2*m.Tolerance && now.Sub(m.LostAt) <= clientMemory)
@@ -166,7 +171,7 @@ func (s *Store) observeService(g *group, id forestall.ResourceID, r *resource, s
 
 	// The end of a stall shows in the requests only after a moment. A comparison has taken that long, and
 	// errors are no stall.
-	loss.Constant = m.Outage >= m.Tolerance+facts.ConfirmFor || loss.Compared && (m.Outage >= m.Tolerance || loss.Errors && m.Outage >= facts.ConfirmFor)
+	loss.Constant = urgent || m.Outage >= m.Tolerance+facts.ConfirmFor || loss.Compared && (m.Outage >= m.Tolerance || loss.Errors && m.Outage >= facts.ConfirmFor)
 	own := loss.Cause == facts.ByInstance || loss.Cause == facts.ByLink
 	if m.dueSince = cmp.Or(m.dueSince, now); !own || !loss.Constant && !m.Unreliable || m.trial.pending(now) && !loss.Compared {
 		m.dueSince = time.Time{}

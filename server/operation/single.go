@@ -246,9 +246,13 @@ func (r run) singleFailover() Step {
 	case r.outlivedFence():
 		return r.abort("%s works again, and could not be fenced", r.src.ID)
 	}
-	return r.awaitFenceProof(r.src, func(quarantine fsm.Transition) Step {
+	step := r.awaitFenceProof(r.src, func(quarantine fsm.Transition) Step {
 		return r.grantToSuccessor(&quarantine, quarantine.Proof, quarantine.Reason)
 	})
+	if next, _, why := r.successor(); step.Waiting != "" && next.ID == "" && !r.s.Replaceable(r.g) && r.waited() > freshFor {
+		step.Waiting = r.awaitsSuccessor(why) + "; " + step.Waiting // its peer lease grants continue until there is one
+	}
+	return step
 }
 
 // outlivedFence reports whether the source of an automatic failover is an external endpoint that
@@ -352,7 +356,11 @@ func (r run) awaitCandidate(why string) Step {
 	if r.waited() > limit && !r.op.NoReturn {
 		return r.abort("no standby can be promoted: %s", why)
 	}
-	return wait("no standby can be promoted: %s; %s", why, r.forceHint())
+	return wait("%s", r.awaitsSuccessor(why))
+}
+
+func (r run) awaitsSuccessor(why string) string {
+	return "no standby can be promoted: " + why + "; " + r.forceHint()
 }
 
 // awaitReplacement waits for a promotable standby, like awaitCandidate, when the commands in
