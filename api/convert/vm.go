@@ -22,12 +22,13 @@ func vmTask(t forestall.VMTask) *forestallpb.VMTask {
 	}
 	return &forestallpb.VMTask{
 		Definition: t.Definition, Adopt: t.Adopt, Ip: t.IP, Size: t.Size, Node: string(t.Node), Host: t.Host, Guest: string(t.Guest), Unreported: t.Unreported,
+		Impatient: t.Impatient,
 	}
 }
 
 func fromVMTask(t *forestallpb.VMTask) forestall.VMTask {
 	return forestall.VMTask{
 		Definition: t.GetDefinition(), Adopt: t.GetAdopt(), IP: t.GetIp(), Size: t.GetSize(), Node: forestall.NodeID(t.GetNode()), Host: t.GetHost(),
-		Guest: forestall.GuestState(t.GetGuest()), Unreported: t.GetUnreported(),
+		Guest: forestall.GuestState(t.GetGuest()), Unreported: t.GetUnreported(), Impatient: t.GetImpatient(),
 	}
 }

@@ -48,6 +48,8 @@ type VMTask struct {
 	Guest GuestState `json:"guest,omitempty"`
 	// Unreported is VMInfo.Unreported, for the check before an automatic failover.
 	Unreported bool `json:"unreported,omitempty"`
+	// Impatient makes a migration give up soon after its transfer stalls, because another attempt follows.
+	Impatient bool `json:"impatient,omitempty"`
 }
 
 // GuestState is what the probes of all nodes show about a VM. It is empty if that is unknown.

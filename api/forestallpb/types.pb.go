@@ -12754,6 +12754,7 @@ type VMTask struct {
 	Host          string                 `protobuf:"bytes,6,opt,name=host,proto3" json:"host,omitempty"`
 	Guest         string                 `protobuf:"bytes,7,opt,name=guest,proto3" json:"guest,omitempty"`              // serving, isolated, failing or empty
 	Unreported    bool                   `protobuf:"varint,920,opt,name=unreported,proto3" json:"unreported,omitempty"` // the VM kept running after its host had last reported the definition
+	Impatient     bool                   `protobuf:"varint,921,opt,name=impatient,proto3" json:"impatient,omitempty"`   // a migration gives up soon after its transfer stalls, because another attempt follows
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -12840,6 +12841,13 @@ func (x *VMTask) GetGuest() string {
 func (x *VMTask) GetUnreported() bool {
 	if x != nil {
 		return x.Unreported
+	}
+	return false
+}
+
+func (x *VMTask) GetImpatient() bool {
+	if x != nil {
+		return x.Impatient
 	}
 	return false
 }
@@ -14995,7 +15003,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"definition\x12\x1f\n" +
 	"\n" +
 	"unreported\x18\x98\a \x01(\bR\n" +
-	"unreported\"\xc1\x01\n" +
+	"unreported\"\xe0\x01\n" +
 	"\x06VMTask\x12\x1e\n" +
 	"\n" +
 	"definition\x18\x01 \x01(\tR\n" +
@@ -15008,7 +15016,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x05guest\x18\a \x01(\tR\x05guest\x12\x1f\n" +
 	"\n" +
 	"unreported\x18\x98\a \x01(\bR\n" +
-	"unreported\"\x8c\x01\n" +
+	"unreported\x12\x1d\n" +
+	"\timpatient\x18\x99\a \x01(\bR\timpatient\"\x8c\x01\n" +
 	"\n" +
 	"RemedySpec\x12\x16\n" +
 	"\x06signal\x18\x01 \x01(\tR\x06signal\x12\x18\n" +

@@ -23,6 +23,9 @@ const (
 	finishWithin = 20 * time.Second
 	// stallAfter is how long a migration may transfer nothing.
 	stallAfter = 30 * time.Second
+	// impatientStallAfter replaces it once the copy has begun. After an outage of the link, TCP's back-off can stall
+	// a connection for a minute, while a new one works.
+	impatientStallAfter = 5 * time.Second
 	// maxPasses is how often memory is copied before the migration counts as not converging.
 	// With auto-converge, QEMU reaches its strongest throttle in about 20.
 	maxPasses = 50
@@ -53,9 +56,7 @@ func (d *Driver) Migrate(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 		if err != nil {
 			return "", err
 		}
-		m.stalled = time.AfterFunc(stallAfter, func() {
-			abort(fmt.Errorf("nothing was transferred for %s; check the network and libvirtd on both nodes", stallAfter))
-		})
+		m.stalled = time.AfterFunc(stallAfter, func() { abort(errors.New("the transfer has stalled; check the network and libvirtd on both nodes")) })
 		defer m.stalled.Stop()
 		if err := m.connectPeer(calls); err != nil {
 			return "", err
@@ -243,7 +244,11 @@ func cancelled(failure error) int32 {
 func (m *migration) watch(ctx context.Context, abort context.CancelCauseFunc, copied <-chan struct{}) {
 	ticks := time.NewTicker(time.Second)
 	defer ticks.Stop()
-	var sent float64
+	sent, stallLimit := 0.0, stallAfter
+	if m.ref.VM.Impatient {
+		stallLimit = impatientStallAfter
+	}
+	defer m.stalled.Reset(stallAfter) // for the handover
 	for {
 		select {
 		case <-copied:
@@ -265,7 +270,7 @@ func (m *migration) watch(ctx context.Context, abort context.CancelCauseFunc, co
 		}
 		if stats["data_processed"] != sent {
 			sent = stats["data_processed"]
-			m.stalled.Reset(stallAfter)
+			m.stalled.Reset(stallLimit)
 		}
 		if pass > maxPasses {
 			abort(fmt.Errorf("it did not converge in %d passes, because the guest changes memory faster than it is copied; raise libvirt.migration.max_downtime or bandwidth, or set auto_converge", maxPasses))

@@ -9,6 +9,7 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/routing"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/facts"
 )
 
 // A VM moves as one resource, by a live migration or by a restart after fencing.
@@ -41,6 +42,10 @@ func (r run) withVM(t forestall.Task, res forestall.Resource) forestall.Task {
 	}
 	if r.op.Kind == forestall.Migrate && t.Verb == forestall.VerbReceive {
 		t.VM.Guest = r.v.Guest
+	}
+	// The last attempt before a restart on another host keeps waiting, because that restart loses the guest's memory.
+	if loss := r.v.Seen[res.ID].evidence().Service; t.Verb == forestall.VerbMigrate && r.s.LeavesImpaired(r.op) && loss.Cause == facts.ByLink {
+		t.VM.Impatient = facts.FailedMigrations(r.s, res.Group, loss.Since) < facts.MigrationAttempts-1
 	}
 	return t
 }

@@ -41,7 +41,7 @@ func ladderOf(s fsm.State, g *forestall.Group, spec *forestall.GroupSpec, source
 	if l.migrates = can.Migration != nil && spec.WriterPolicy != forestall.Multi; l.migrates {
 		// No migration begins or ends without the agent.
 		cannotTry := source.is().Silent && source.seen.Service.Constant
-		gaveUp := failedMigrations(s, source) >= situation.MigrationAttempts && (source.Claim == "" || source.Health == forestall.HealthFailed)
+		gaveUp := facts.FailedMigrations(s, source.Group, source.seen.Service.Since) >= facts.MigrationAttempts && (source.Claim == "" || source.Health == forestall.HealthFailed)
 		l.replaceable = can.SharedStorage && (cannotTry || gaveUp)
 		return l
 	}
@@ -59,17 +59,6 @@ func ladderOf(s fsm.State, g *forestall.Group, spec *forestall.GroupSpec, source
 		}
 	}
 	return l
-}
-
-// failedMigrations counts the migrations that have failed to end the current incident of a VM.
-func failedMigrations(s fsm.State, vm *assessment) (count int) {
-	for op := range s.History(vm.Group) {
-		failed := op.State == forestall.Undone && !facts.CanceledMigration(&op) || op.State == forestall.FailedOperation
-		if op.Kind == forestall.Migrate && failed && op.CreatedAt.After(vm.seen.Service.Since) {
-			count++
-		}
-	}
-	return count
 }
 
 func (p *assessment) automatic(kind forestall.OperationKind) bool {

@@ -30,8 +30,6 @@ const (
 	// database gets longer, because it then needs a crash recovery.
 	HungFor         = 10 * time.Second
 	DatabaseHungFor = 30 * time.Second
-	// MigrationAttempts is how many migrations off an unreliable link must fail before a VM is restarted elsewhere.
-	MigrationAttempts = 3
 	// DependencyWait is how long an instance is left running while its fault may be that of a dependency.
 	DependencyWait = 2 * time.Minute
 	// OutageDelayMax is the longest delay between two attempts to recover a group.
