@@ -26,14 +26,15 @@ func (c *shopClients) all() []history.Write {
 	return slices.Clip(c.requests)
 }
 
-// start runs the clients until ctx ends. Each request uses a new connection.
+// start runs the clients until ctx ends. Each request uses a new connection. It does not wait for the
+// previous one, whose timeout would count as downtime after a repair.
 func (c *shopClients) start(ctx context.Context, w *world, running *sync.WaitGroup) {
 	client := &http.Client{Timeout: apiTimeout, Transport: &http.Transport{DialContext: w.hosts[localcluster.Operator].Dial, DisableKeepAlives: true}}
 	for id, router := range w.scenario.routers() {
 		url := "http://" + net.JoinHostPort(w.hosts[router].Address(), shopPort) + "/healthz"
 		running.Go(func() {
 			for sleep(ctx, quiet/6) == nil {
-				c.request(client, id, url)
+				running.Go(func() { c.request(client, id, url) })
 			}
 		})
 	}
