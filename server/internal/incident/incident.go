@@ -42,6 +42,7 @@ const (
 	opens    role = iota // it is an incident
 	precedes             // it is the first sign of one that begins before it ends
 	follows              // it prolongs one, as a rejoin does
+	final                // it is a stored incident that no longer changes, so later trouble is another one
 )
 
 // period is a time of trouble. to is zero while it lasts.
@@ -58,7 +59,7 @@ func (p period) covers(t time.Time, slack time.Duration) bool {
 // merge returns the periods of the incidents, oldest first. Another host's fault begins a new one if the last has ended.
 func merge(all []period, hosts ...hostFault) (incidents []period) {
 	furtherHost := func(last, next period) bool {
-		return !last.covers(next.from, noticedWithin) && next.role == opens && slices.ContainsFunc(hosts, func(f hostFault) bool {
+		return !last.covers(next.from, noticedWithin) && next.role != follows && slices.ContainsFunc(hosts, func(f hostFault) bool {
 			known := func(g hostFault) bool { return g.node == f.node && last.covers(g.at, 0) }
 			return f.node != "" && f.at.Sub(next.from).Abs() < noticedWithin && !slices.ContainsFunc(hosts, known)
 		})
@@ -66,12 +67,14 @@ func merge(all []period, hosts ...hostFault) (incidents []period) {
 	slices.SortStableFunc(all, func(a, b period) int { return cmp.Or(a.from.Compare(b.from), cmp.Compare(a.role, b.role)) })
 	for _, p := range all {
 		last := len(incidents) - 1
-		switch {
-		case p.role == precedes:
-		case last < 0 || !incidents[last].covers(p.from, quietFor) || furtherHost(incidents[last], p):
-			if p.role == opens {
+		switch closed := last >= 0 && incidents[last].role == final; {
+		case p.role == precedes, closed && incidents[last].covers(p.from, 0):
+		case last < 0, closed, !incidents[last].covers(p.from, quietFor), furtherHost(incidents[last], p):
+			if p.role != follows {
 				incidents = append(incidents, p)
 			}
+		case p.role == final:
+			incidents[last].to, incidents[last].role = p.to, final
 		case !incidents[last].to.IsZero() && (p.to.IsZero() || p.to.After(incidents[last].to)):
 			incidents[last].to = p.to
 		}

@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/forestall/forestall/api/convert"
+	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/notice"
 	"github.com/forestall/forestall/server/internal/served"
@@ -136,5 +138,21 @@ func TestDowntimeIsNotMeasuredIfCountsAreMissingBetweenOutages(t *testing.T) {
 		if got := r.summarize(period{from: minute(1), to: minute(4)}); (got.DowntimeSeconds != nil) != c.measured {
 			t.Errorf("%s: %s", name, got.GetImpact())
 		}
+	}
+}
+
+// A leader whose clock is ahead stores an incident as final too early, and a later leader may learn of more trouble near its end.
+func TestFinalIncidentDoesNotSwallowLaterTrouble(t *testing.T) {
+	past := &forestallpb.Incident{Began: convert.Time(minute(0)), Ended: convert.Time(minute(1)), Cause: "the first fault"}
+	r := &record{Input: Input{Now: minute(4)}, stored: []stored{{Final: true, incident: past}}}
+	r.Group.CreatedAt = minute(0)
+	r.periods = []period{{minute(0), minute(1).Add(time.Second), opens}, {minute(2), minute(3), opens}}
+	r.addStored()
+	var ends []time.Time
+	for _, p := range merge(r.periods) {
+		ends = append(ends, r.summarize(p).GetEnded().AsTime())
+	}
+	if !slices.Equal(ends, []time.Time{minute(1), minute(3)}) {
+		t.Errorf("the incidents end at %v", ends)
 	}
 }

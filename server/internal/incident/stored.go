@@ -74,6 +74,9 @@ func Unfinished(state fsm.State) (groups []forestall.GroupID) {
 func (r *record) addStored() {
 	for _, s := range r.stored {
 		span := s.period()
+		if s.Final {
+			span.role = final
+		}
 		r.periods = append(r.periods, span)
 		r.causes = append(r.causes, cause{span.from, fromOther + 2, s.incident.GetCause()})
 		r.hosts = append(r.hosts, hostFault{span.from, s.Node})
