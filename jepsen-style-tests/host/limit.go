@@ -1,11 +1,14 @@
 package host
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
+	"syscall"
+	"time"
 )
 
 // limit is a resource limit in a cgroup v1 or v2 control file.
@@ -72,12 +75,16 @@ func (h *Host) Feed() error {
 	if h.cgroup == "" {
 		return nil
 	}
-	err := h.move(h.originalCgroup)
-	if err == nil {
-		err = os.Remove(h.cgroup)
+	defer func() { h.cgroup = "" }()
+	// A process that is exiting cannot be moved, and keeps the cgroup busy.
+	for deadline := time.Now().Add(10 * time.Second); ; time.Sleep(50 * time.Millisecond) {
+		if err := h.move(h.originalCgroup); err != nil {
+			return err
+		}
+		if err := os.Remove(h.cgroup); !errors.Is(err, syscall.EBUSY) || time.Now().After(deadline) {
+			return err
+		}
 	}
-	h.cgroup = ""
-	return err
 }
 
 // move moves all of the host's processes into a cgroup.
