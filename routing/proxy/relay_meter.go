@@ -27,6 +27,7 @@ type relayMeter struct {
 	turns     int           // responses so far
 	mysql     bool          // the server has greeted as MySQL does
 	statement bool          // the latest request belongs to the login or the first statements of MySQL, and must get a response
+	left      bool          // the client has ended its stream while it waited, so no response serves it
 	spent     time.Duration // by the client, in waiting for the responses so far
 	result    outcome       // of the connection
 	taken     pace.Turns
@@ -101,6 +102,11 @@ func beginsLogin(b []byte) bool {
 // onResponse records the endpoint's bytes.
 func (m *relayMeter) onResponse(chunk []byte) {
 	m.update(func(now time.Time) {
+		if m.left {
+			m.open = false
+			m.responded(false, now)
+			return
+		}
 		first, asked, status := m.heard.IsZero(), !m.asked.IsZero(), statusIn(chunk)
 		refuses := m.turns <= loginTurns && !m.sawHTTP && m.result == served && refusesLogin(chunk)
 		if !first && !asked && status == 0 && !refuses {
@@ -127,7 +133,7 @@ func (m *relayMeter) onResponse(chunk []byte) {
 		m.timed, m.streams = m.timed || asked, m.streams || status == 101
 		switch {
 		case status >= 200 || status == 101:
-			if m.result == served { // otherwise it has been counted when its client left
+			if m.result == served { // otherwise it has been counted
 				m.open = true
 			}
 			m.end(outcomeOf(status), now)
@@ -187,6 +193,7 @@ func (m *relayMeter) fail(how outcome, now time.Time) {
 // onClientEnd records that the client has stopped sending. It may still wait for a response.
 func (m *relayMeter) onClientEnd() {
 	m.update(func(now time.Time) {
+		m.left = !m.quiet.IsZero() && now.Sub(m.quiet) >= pace.MinWait
 		if m.taken.Reset(); m.giveUp(now) == unanswered {
 			m.fail(unanswered, now)
 		} else if m.statement && !m.asked.IsZero() && m.spent+now.Sub(m.asked) >= pace.MinWait {

@@ -92,3 +92,27 @@ func TestMySQLStatementWhoseClientGivesUpIsAnUnfamiliarFailure(t *testing.T) {
 		})
 	}
 }
+
+// A server may respond to the end of a request's stream, as Go's does when a handler returns because its client has left.
+func TestResponseToAClientThatHasLeftIsNoService(t *testing.T) {
+	for name, c := range map[string]struct {
+		wait time.Duration
+		want uint64
+	}{"it has given up": {2 * time.Second, 0}, "it only half-closes": {0, 1}} {
+		synctest.Test(t, func(t *testing.T) {
+			e := newEndpoint("a")
+			m := newRelayMeter(&meter{tally: &e.seen, usual: new(pace.Table)}, false)
+			m.onRequest([]byte("GET /items/1 HTTP/1.1\r\n\r\n"))
+			time.Sleep(c.wait)
+			m.onClientEnd()
+			m.onResponse([]byte("HTTP/1.1 200 OK\r\n\r\n"))
+			got, timed := e.status(time.Now()), uint64(0)
+			for _, n := range got.Latency {
+				timed += uint64(n)
+			}
+			if got.Served != c.want || timed != c.want {
+				t.Errorf("%s: %d served, %d with a latency", name, got.Served, timed)
+			}
+		})
+	}
+}
