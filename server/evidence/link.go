@@ -22,6 +22,7 @@ const (
 // link records which observers have missed a resource.
 type link struct {
 	slowAt                time.Time                      // its own node's probes last failed or were slow
+	quickAt               time.Time                      // any node's probe of a resource on a host without an agent last passed quickly
 	missedAt, missedSince map[forestall.NodeID]time.Time // by a probing node or the leader: last, and without a pass since
 	doubtedAt             time.Time                      // another node's probe last began to time out, or passed again
 
@@ -41,6 +42,9 @@ func (l *link) miss(n forestall.NodeID, at time.Time) {
 // noteProbe records each result, because the next one may replace it before a view is taken.
 func (r *resource) noteProbe(e, previous *forestall.Evidence, now time.Time) {
 	l, failed := &r.link, e.Value >= 0.5
+	if r.agentless && !failed && e.Measure <= quickProbe.Seconds() {
+		l.quickAt = now
+	}
 	if e.Vantage == r.owner && (!r.watched || e.Failure != forestall.ProbeNoConnection) { // a watched one may be on another host
 		if failed || e.Measure > quickProbe.Seconds() {
 			l.slowAt = now
@@ -57,7 +61,13 @@ func (r *resource) noteProbe(e, previous *forestall.Evidence, now time.Time) {
 
 // inDoubt reports whether the leader should measure the packet loss.
 func (l *link) inDoubt(now time.Time) bool {
-	return now.Sub(l.doubtedAt) < 2*clientMemory && now.Sub(l.slowAt) >= clientMemory
+	return now.Sub(l.doubtedAt) < 2*clientMemory && !l.mayOverflow(now)
+}
+
+// mayOverflow reports whether the resource may be too slow to accept all connections, which looks like packet loss. Without
+// an agent on its host, every probe crosses the link, so only a quick response rules that out.
+func (l *link) mayOverflow(now time.Time) bool {
+	return now.Sub(l.slowAt) < clientMemory && now.Sub(l.quickAt) > TTL
 }
 
 // Connections returns how many simultaneous connections the leader's next TCP check of a resource should open.
@@ -141,7 +151,7 @@ func (r *resource) linkLoss(seen *scheduler.Observation, now time.Time) float64 
 	// A firewall may limit only new connections, which a pool does not need.
 	pooled := now.Sub(r.clients.exchangedAt) <= reportTimeout && r.clients.requests.Unharmed()
 	responds := seen.Failure == forestall.ProbeWrongResponse // which no link causes
-	if failing == 0 && !lossy || pooled || responds || now.Sub(l.slowAt) < clientMemory {
+	if failing == 0 && !lossy || pooled || responds || l.mayOverflow(now) {
 		return 0
 	}
 	if r.leaderRefused(now) {
@@ -152,6 +162,9 @@ func (r *resource) linkLoss(seen *scheduler.Observation, now time.Time) float64 
 	}
 	if lossy && !spared(2*clientMemory) {
 		return l.packetLoss()
+	}
+	if now.Sub(l.slowAt) < clientMemory {
+		return 0
 	}
 	// A miss is remembered only while the failures come and go. Beside a path that is always broken, a stall would
 	// otherwise count for longer than it lasts.

@@ -57,6 +57,7 @@ type reach struct {
 	// watched is true if the resource keeps running without its agent. selfSufficient is true if
 	// it can also serve traffic without that agent.
 	watched, selfSufficient bool
+	agentless               bool // no agent runs on its host
 
 	holdsData bool      // a TCP connect does not show that it works
 	serial    bool      // one slow command blocks all clients
@@ -83,6 +84,7 @@ func (r *reach) describe(m forestall.Resource, spec forestall.GroupSpec, members
 	r.virtual, r.guest = m.VM.Domain != "", spec.GuestNode(m)
 	can := spec.Capabilities()
 	r.serial, r.holdsData, r.watched = can.SingleThreaded, can.HoldsData, can.FixedMembers
+	r.agentless = can.Unmanaged
 	r.selfSufficient = r.watched && spec.WriterPolicy == forestall.Multi && !can.RoleCommands && (m.IsActive() || m.Tier == forestall.Hot)
 	r.runningWorker = (m.IsActive() || m.Role == forestall.RoleStandby && m.Tier == forestall.Hot) && spec.IsWorker()
 	r.startLimit, r.keepsWriting = spec.StartLimit(), spec.Policy.OnControlLoss == forestall.KeepWriting

@@ -65,10 +65,17 @@ func (s *Store) measure(id forestall.ResourceID, r *resource, seen *scheduler.Ob
 		lost, link = 1, s.node(r.owner).notReporting(now)
 	}
 	resumed := m.cutOff && (lost < 1 || now.Sub(r.allFailedAt) <= reportInterval) && len(seen.PassingFrom) > 0
+	if r.link.slowAt.After(m.linkAt) && m.linkAt.Sub(m.Since) <= reportTimeout { // other nodes' probes were only the first to fail
+		m.linkAt = time.Time{}
+	}
+	silentFor := min(now.Sub(since)+reportInterval, TTL) // since the first of the failed probes was sent
+	if silent && m.Outage > 0 && now.Sub(m.Since) < silentFor { // those probes have dated it too late
+		m.Account = served.Account{Tolerance: m.Tolerance, Sum: max(0, m.Sum-m.Outage)}
+	}
 	switch {
-	case silent && m.Outage == 0: // it began when the first of the failed probes was sent
+	case silent && m.Outage == 0:
 		m.Skip(now)
-		m.Lose(1, min(now.Sub(since)+reportInterval, now.Sub(m.LostAt), TTL), now)
+		m.Lose(1, min(silentFor, now.Sub(m.LostAt)), now)
 	case lost >= mostLost && m.Since.IsZero() && now.Sub(r.link.lossyAt) <= TTL: // the last node has only now confirmed the packet loss
 		m.Skip(now)
 		m.Lose(lost, min(now.Sub(r.link.heavySince), m.Tolerance), now)
@@ -80,9 +87,6 @@ func (s *Store) measure(id forestall.ResourceID, r *resource, seen *scheduler.Ob
 		if m.probedAt = now; link {
 			m.linkAt = now
 		}
-	}
-	if r.link.slowAt.After(m.linkAt) && m.linkAt.Sub(m.Since) <= reportTimeout { // other nodes' probes were only the first to fail
-		m.linkAt = time.Time{}
 	}
 	if r.holdsData && seen.Failure == forestall.ProbeBusy {
 		m.busyAt = now

@@ -72,6 +72,7 @@ func TestLastingIncidentRegressions(t *testing.T) {
 		"kill switch has undone the start of a standby":    560,
 		"brief stall of a device that the leader checks":   740,
 		"advised switchover from a server without logins":  750,
+		"packet loss of an endpoint without an agent":      1625,
 	} {
 		t.Run(name, func(t *testing.T) { checkIncident(t, generateIncident(seed)) })
 	}

@@ -54,3 +54,29 @@ func TestRepairIsDueBeforeAStandbyLacksTooManySmallWrites(t *testing.T) {
 		}
 	}
 }
+
+func TestOutageIsDatedAlikeInWhateverOrderTheProbesFail(t *testing.T) {
+	var outages []time.Duration
+	for _, first := range [][]forestall.NodeID{{"west-1"}, {"west-1", "north-1"}} {
+		p := newAsyncPair(t)
+		nodes := []forestall.NodeID{"east-1", "west-1", "north-1"}
+		for range 20 {
+			p.written -= 100
+			p.probe("", 0)
+		}
+		for _, failing := range [][]forestall.NodeID{first, nodes, nodes} {
+			now := at(p.second + 1)
+			for _, node := range failing {
+				e := forestall.Evidence{Resource: "shop-1", Signal: "probe.write", Value: 1, Failure: forestall.ProbeNoConnection, PassedBefore: true}
+				e.At, e.TTL = now.Add(-900*time.Millisecond), forestall.Duration(TTL)
+				p.leader.Report(node, now, []forestall.Evidence{e}, nil, nil)
+			}
+			p.written -= 100 // its log stands still
+			p.run(1, standbyStalled)
+		}
+		outages = append(outages, at(p.second).Sub(p.leader.resources["shop-1"].service.Since))
+	}
+	if outages[0] != outages[1] || outages[0] > time.Minute {
+		t.Errorf("it has lasted %v", outages)
+	}
+}
