@@ -185,3 +185,12 @@ func TestLoweredCPUQuotaOfADatabaseIsNoPrediction(t *testing.T) {
 		}
 	}
 }
+
+func TestSessionsThatPileUpInAStallAreNoRiskOfTheirOwn(t *testing.T) {
+	risks := []scheduler.Risk{{Series: "probe.built_in", Permille: 950}, {Series: "connections.used", Permille: 500}}
+	var stalled, loaded resource
+	stalled.timedOutAt, loaded.loadedAt = at(100), at(100)
+	if !stalled.onlySlow(risks, at(101)) || loaded.onlySlow(risks, at(101)) {
+		t.Error("the connections are a symptom of a stall, and only of that")
+	}
+}
