@@ -20,7 +20,7 @@ func (f writerFunc) Write(b []byte) (int, error) { return f(b) }
 func relayTo(t *testing.T, target string) (address string, stall func()) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	noError(t, err)
-	t.Cleanup(func() { l.Close() })
+	t.Cleanup(func() { _ = l.Close() })
 	var stalls atomic.Int32
 	go func() {
 		for {
@@ -35,7 +35,7 @@ func relayTo(t *testing.T, target string) (address string, stall func()) {
 					return
 				}
 				defer server.Close()
-				defer context.AfterFunc(t.Context(), func() { client.Close() })()
+				defer context.AfterFunc(t.Context(), func() { _ = client.Close() })()
 				before := stalls.Load()
 				go func() {
 					_, _ = io.Copy(writerFunc(func(b []byte) (int, error) {

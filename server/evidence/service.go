@@ -68,8 +68,8 @@ func (s *Store) measure(id forestall.ResourceID, r *resource, seen *scheduler.Ob
 	if r.link.slowAt.After(m.linkAt) && m.linkAt.Sub(m.Since) <= reportTimeout { // other nodes' probes were only the first to fail
 		m.linkAt = time.Time{}
 	}
-	silentFor := min(now.Sub(since)+reportInterval, TTL) // since the first of the failed probes was sent
-	if silent && m.Outage > 0 && now.Sub(m.Since) < silentFor { // those probes have dated it too late
+	silentFor := min(now.Sub(since)+reportInterval, TTL)        // since the first of the failed probes was sent
+	if silent && m.Outage > 0 && now.Sub(m.Since) < silentFor { // an earlier, partial loss has dated it too late
 		m.Account = served.Account{Tolerance: m.Tolerance, Sum: max(0, m.Sum-m.Outage)}
 	}
 	switch {

@@ -41,7 +41,8 @@ func ladderOf(s fsm.State, g *forestall.Group, spec *forestall.GroupSpec, source
 	if l.migrates = can.Migration != nil && spec.WriterPolicy != forestall.Multi; l.migrates {
 		// No migration begins or ends without the agent.
 		cannotTry := source.is().Silent && source.seen.Service.Constant
-		gaveUp := facts.FailedMigrations(s, source.Group, source.seen.Service.Since) >= facts.MigrationAttempts && (source.Claim == "" || source.Health == forestall.HealthFailed)
+		failed := facts.FailedMigrations(s, source.Group, source.seen.Service.Since)
+		gaveUp := failed >= facts.MigrationAttempts && (source.Claim == "" || source.Health == forestall.HealthFailed)
 		l.replaceable = can.SharedStorage && (cannotTry || gaveUp)
 		return l
 	}
