@@ -15,8 +15,8 @@ import (
 // readsProse lists the files that may match on text that is written for people, and why. None
 // of them lets a user's text decide what happens to a group.
 var readsProse = map[string]string{
-	"server/fsm/reasoncodes.go":       "logs below feature version 7 have no reason codes",
-	"server/internal/facts/cancel.go": "a rollback stores no code; the operator's own text never comes first",
+	"server/fsm/reasoncodes.go":           "logs below feature version 7 have no reason codes",
+	"server/internal/facts/migrations.go": "a rollback stores no code; the operator's own text never comes first",
 
 	"api/client/client.go":         "the reason of a gRPC status is a code",
 	"routing/proxy/relay.go":       "these reasons are metric labels",
