@@ -193,4 +193,11 @@ func TestSessionsThatPileUpInAStallAreNoRiskOfTheirOwn(t *testing.T) {
 	if !stalled.onlySlow(risks, at(101)) || loaded.onlySlow(risks, at(101)) {
 		t.Error("the connections are a symptom of a stall, and only of that")
 	}
+	for _, series := range []string{"threads.cgroup", "files.open"} {
+		for _, stalled.holdsData = range []bool{true, false} {
+			if risks[1].Series = series; stalled.onlySlow(risks, at(101)) != stalled.holdsData {
+				t.Errorf("%s is a symptom of a database's stall, and may be a service's leak; database: %t", series, stalled.holdsData)
+			}
+		}
+	}
 }

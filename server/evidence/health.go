@@ -115,7 +115,8 @@ func (r *resource) onlySlow(risks []scheduler.Risk, now time.Time) bool {
 	}
 	return !slices.ContainsFunc(risks, func(risk scheduler.Risk) bool {
 		cpu := strings.HasSuffix(risk.Series, "stall.cpu") || strings.HasPrefix(risk.Series, "cpu.")
-		piledUp := strings.HasPrefix(risk.Series, "connections.") && now.Sub(r.timedOutAt) <= dropAfter
+		perSession := r.holdsData && (strings.HasPrefix(risk.Series, "threads") || strings.HasPrefix(risk.Series, "files."))
+		piledUp := (perSession || strings.HasPrefix(risk.Series, "connections.")) && now.Sub(r.timedOutAt) <= dropAfter
 		symptom := strings.HasPrefix(risk.Series, "probe.") || cpu && !r.virtual || piledUp
 		if locked { // the sessions that pile up behind it take everything except disk space
 			symptom = !strings.HasSuffix(risk.Series, scheduler.DiskSeries)

@@ -30,6 +30,15 @@ func minDuration(name string) time.Duration {
 	return 0
 }
 
+// downDelay returns the delay of GroupDown. The probes show a stall for up to 1.5 s after its end, so minDuration alone
+// would page for a stall of 5 s, which is half the default tolerance of a database.
+func downDelay(spec forestall.GroupSpec) time.Duration {
+	if spec.Tolerance() >= 10*time.Second {
+		return 4 * time.Second
+	}
+	return minDuration(GroupDown)
+}
+
 // sustained returns the current alerts whose conditions have held long enough, and the start
 // time of each condition by key. wait returns the delays that depend on more than an alert's
 // name.

@@ -11,6 +11,7 @@ import (
 	"github.com/forestall/forestall/internal/problem"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/facts"
+	"github.com/forestall/forestall/server/internal/verdict"
 )
 
 const (
@@ -41,20 +42,13 @@ func (in ruleInput) healthAlerts(g forestall.Group) (out []forestall.Alert) {
 		return in.inMaintenance(g, forestall.ResourceID(p.Subject)) || p.Kind == problem.NotReporting && !v.Down()
 	})
 	// An incident lasts until an instance has served for a while.
-	firing, serving, began := in.isFiring(GroupDown, g), v.Serving, time.Time{} // began is set if a further delay would make the alert late
-	// After a repair that has not helped, the outage is older than the fault of the new instance.
-	if v.Unserved >= 2*g.Spec.Tolerance() {
-		began = in.now.Add(-v.Unserved)
-	}
+	firing, serving := in.isFiring(GroupDown, g), v.Serving
 	for _, m := range v.Members {
 		switch held := in.inMaintenance(g, m.ID); {
 		case held && !m.Serves:
 			serving++
 		case !held && m.Serves && firing && m.Lost.Lost >= facts.Noticeable:
 			serving--
-		}
-		if in.overdue(g, &m.Lost) {
-			began = m.Lost.Since
 		}
 	}
 	if v.Unrouted && !v.Down() && v.Routes[0].Kind == problem.RouterLost { // RouteNotServed covers the routers that report
@@ -67,7 +61,7 @@ func (in ruleInput) healthAlerts(g forestall.Group) (out []forestall.Alert) {
 		unhealthy = why + advice
 	case firing || !in.beingRestored(g):
 		add(GroupDown, "critical", fmt.Sprintf("%s is down: %s%s", g.Spec.ID, why, cmp.Or(in.nextStep(g), advice)))
-		out[len(out)-1].Since = began
+		out[len(out)-1].Since = in.overdueSince(g, &v)
 		out[len(out)-1].Node = in.lostNode(GroupDown, g, forestall.NodeID(faults[0].Node))
 	}
 	add(instanceUnhealthy, "warning", unhealthy)
@@ -107,13 +101,22 @@ func (in ruleInput) unchecked(g forestall.Group) string {
 	return strings.Join(texts, "; ")
 }
 
-// overdue reports whether GroupDown must skip its delay to fire within twice the tolerance. A router's clients must
-// have got errors or given up, because their requests may still complete.
-func (in ruleInput) overdue(g forestall.Group, loss *facts.Service) bool {
-	dated := loss.Cause != facts.ByObserver || in.now.Sub(loss.Since) >= 2*g.Spec.Tolerance() // the leader's own checks are too rare to date it
-	return loss.Down && (loss.GivenUp || loss.Errors || g.Spec.Listen == nil && dated) && in.late(g, loss)
+// overdueSince returns the start of an outage if GroupDown must skip its delay to fire within twice the tolerance, and otherwise the
+// zero time. A router's clients must have got errors or given up, because their requests may still complete.
+func (in ruleInput) overdueSince(g forestall.Group, v *verdict.Verdict) time.Time {
+	for _, m := range slices.Backward(v.Members) {
+		loss := &m.Lost
+		dated := loss.Cause != facts.ByObserver || in.now.Sub(loss.Since) >= 2*g.Spec.Tolerance() // the leader's own checks are too rare to date it
+		if loss.Down && (loss.GivenUp || loss.Errors || g.Spec.Listen == nil && dated) && in.late(g, loss) {
+			return loss.Since
+		}
+	}
+	if v.Unserved >= 2*g.Spec.Tolerance() { // after a repair that has not helped, the outage is older than the fault of the new instance
+		return in.now.Add(-v.Unserved)
+	}
+	return time.Time{}
 }
 
 func (in ruleInput) late(g forestall.Group, loss *facts.Service) bool {
-	return !loss.Since.IsZero() && in.now.Sub(loss.Since) >= 2*g.Spec.Tolerance()-minDuration(GroupDown)
+	return !loss.Since.IsZero() && in.now.Sub(loss.Since) >= 2*g.Spec.Tolerance()-downDelay(g.Spec)
 }

@@ -115,3 +115,19 @@ func TestGroupDownHasNoFurtherDelayAfterARepairThatServedNobody(t *testing.T) {
 		}
 	}
 }
+
+func TestGroupDownOutwaitsTheSignsOfAShortStall(t *testing.T) {
+	for tolerance, want := range map[time.Duration]bool{3 * time.Second: true, 10 * time.Second: false, time.Minute: false} {
+		g := forestall.Group{Spec: forestall.GroupSpec{ID: "shop"}}
+		g.Spec.Policy.OnFailure.Grace = forestall.Duration(tolerance)
+		down := []forestall.Alert{{Name: GroupDown, Group: "shop"}}
+		wait := func(forestall.Alert) time.Duration { return downDelay(g.Spec) }
+		_, since := sustained(down, nil, statetest.Noon, wait)
+		if firing, _ := sustained(down, since, statetest.Noon.Add(3500*time.Millisecond), wait); len(firing) > 0 != want {
+			t.Errorf("tolerance %s: after 3.5 s, the alerts are %v", tolerance, firing)
+		}
+		if firing, _ := sustained(down, since, statetest.Noon.Add(4*time.Second), wait); len(firing) == 0 {
+			t.Errorf("tolerance %s: no alert after 4 s", tolerance)
+		}
+	}
+}

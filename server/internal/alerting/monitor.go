@@ -161,7 +161,13 @@ func (m *Monitor) scan(now time.Time) {
 	if time.Since(m.cfg.Since) < resolveDelay {
 		m.pendingSince = continueFiring(m.pendingSince, s.Alerts())
 	}
-	current, m.pendingSince = sustained(slices.Concat(current, servers.Alerts, m.cfg.Forecasts.Update(now)), m.pendingSince, now, m.cfg.Forecasts.Wait)
+	wait := func(a forestall.Alert) time.Duration {
+		if g, known := s.Group(a.Group); known && a.Name == GroupDown {
+			return downDelay(g.Spec)
+		}
+		return m.cfg.Forecasts.Wait(a)
+	}
+	current, m.pendingSince = sustained(slices.Concat(current, servers.Alerts, m.cfg.Forecasts.Update(now)), m.pendingSince, now, wait)
 	current = m.outages.extend(current, m.pendingSince, now)
 	current = append(in.nodeLosses(current), current...)
 	settled := time.Since(m.cfg.Since) >= resolveDelay
