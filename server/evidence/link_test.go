@@ -1,10 +1,12 @@
 package evidence
 
 import (
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/server/internal/facts"
 )
 
 // probe runs the pair for a second, in which the other nodes' probes of the primary have the given failure.
@@ -78,5 +80,49 @@ func TestOutageIsDatedAlikeInWhateverOrderTheProbesFail(t *testing.T) {
 	}
 	if outages[0] != outages[1] || outages[0] > time.Minute {
 		t.Errorf("it has lasted %v", outages)
+	}
+}
+
+// After a shared outage of the network, the observers get through one by one.
+func TestEndOfASharedOutageFavorsNoMember(t *testing.T) {
+	for _, first := range []string{"the leader reaches the active one", "a probe reaches the standby"} {
+		p := newAsyncPair(t)
+		p.grace, p.failover = 10*time.Second, forestall.Auto
+		second := func(unreached ...forestall.ResourceID) map[forestall.ResourceID]facts.Observation {
+			now := at(p.second + 1)
+			for _, node := range []forestall.NodeID{"east-1", "west-1"} {
+				var all []forestall.Evidence
+				for _, r := range p.resources {
+					e := forestall.Evidence{Resource: r.ID, Signal: "probe.write", PassedBefore: true, At: now, TTL: forestall.Duration(TTL)}
+					if node != r.Node && slices.Contains(unreached, r.ID) {
+						e.Value, e.Failure = 1, forestall.ProbeNoConnection
+					}
+					all = append(all, e)
+				}
+				p.leader.Report(node, now, all, nil, nil)
+			}
+			return p.run(1, standbyStalled).leader.observeAndView(p, at(p.second)).Seen
+		}
+		var seen map[forestall.ResourceID]facts.Observation
+		for i := range 40 {
+			if p.leader.Dialed("shop-1", i < 20, at(p.second)); i < 20 {
+				second()
+			} else {
+				seen = second("shop-1", "shop-2")
+			}
+		}
+		if !seen["shop-1"].Isolated || seen["shop-1"].Service.DueSince.IsZero() || seen["shop-2"].JustRecovered {
+			t.Fatalf("during the outage: %+v", seen)
+		}
+		if first == "a probe reaches the standby" {
+			if !second("shop-1")["shop-2"].JustRecovered {
+				t.Errorf("%s, which at once counts as better", first)
+			}
+			continue
+		}
+		p.leader.Dialed("shop-1", true, at(p.second))
+		if active := p.leader.observeAndView(p, at(p.second).Add(250*time.Millisecond)).Seen["shop-1"]; active.Isolated || !active.Service.DueSince.IsZero() {
+			t.Errorf("%s, whose repair is still due: %+v", first, active)
+		}
 	}
 }

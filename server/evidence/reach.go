@@ -53,6 +53,7 @@ type reach struct {
 	advancedAt       time.Time // the replication position last changed
 	unreachableSince time.Time
 	unreachedSince   time.Time // the same, before a second observer has confirmed it
+	strandedAt       time.Time // when that had last gone on for half the tolerance
 
 	// watched is true if the resource keeps running without its agent. selfSufficient is true if
 	// it can also serve traffic without that agent.
@@ -254,6 +255,9 @@ func (s *Store) confirm(g *group, r *resource, seen *scheduler.Observation, now 
 	reached := remote || r.respondsRemotely(seen, now)
 	if r.unreachedSince = cmp.Or(r.unreachedSince, now); reached || witnesses == 0 {
 		r.unreachedSince = time.Time{}
+		seen.JustRecovered = seen.JustRecovered || reached && now.Sub(r.strandedAt) < facts.ConfirmFor
+	} else if now.Sub(r.unreachedSince) >= r.tolerance()/2 {
+		r.strandedAt = now
 	}
 	cutOff := r.address != "" && !reached && witnesses > 0 && witnesses+len(seen.Confirmed) >= max(2, r.policy.Observers)
 	seen.Unreachable = cutOff || clients || seen.Silent && refused && !reached

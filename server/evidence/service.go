@@ -64,7 +64,8 @@ func (s *Store) measure(id forestall.ResourceID, r *resource, seen *scheduler.Ob
 	if silent || r.rejectsClients(seen) || seen.DiskCrawls {
 		lost, link = 1, s.node(r.owner).notReporting(now)
 	}
-	resumed := m.cutOff && (lost < 1 || now.Sub(r.allFailedAt) <= reportInterval) && len(seen.PassingFrom) > 0
+	reconnected := r.stamped.seen.Isolated && r.unreachableSince.IsZero() // the leader or a client may get through before the probes do
+	resumed := m.cutOff && (lost < 1 || reconnected || now.Sub(r.allFailedAt) <= reportInterval) && len(seen.PassingFrom) > 0
 	if r.link.slowAt.After(m.linkAt) && m.linkAt.Sub(m.Since) <= reportTimeout { // other nodes' probes were only the first to fail
 		m.linkAt = time.Time{}
 	}

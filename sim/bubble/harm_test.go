@@ -73,6 +73,7 @@ func TestLastingIncidentRegressions(t *testing.T) {
 		"brief stall of a device that the leader checks":   740,
 		"advised switchover from a server without logins":  750,
 		"packet loss of an endpoint without an agent":      1625,
+		"leader reaches a VM just before its probes do":    653,
 	} {
 		t.Run(name, func(t *testing.T) { checkIncident(t, generateIncident(seed)) })
 	}
