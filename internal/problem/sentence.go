@@ -75,7 +75,7 @@ func (p Problem) Predicate() string {
 	case Exited:
 		return cmp.Or(p.Note, "exited")
 	case Isolated:
-		return "works on its own host, but is unreachable from other hosts"
+		return cmp.Or(p.Note, "works on its own host") + ", but is unreachable from other hosts"
 	case Unreachable:
 		if p.Failure == forestall.ProbeRefused {
 			return "refuses connections, and the agent on " + p.Node + " does not report"

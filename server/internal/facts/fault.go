@@ -53,6 +53,10 @@ func FaultAs(kind problem.Kind, r *forestall.Resource, seen *Observation) proble
 	switch kind {
 	case problem.Exited:
 		p.Note, p.Detail = problem.Exit(seen.Why), seen.Why
+	case problem.Isolated:
+		if seen.Unchecked { // the node may only watch it, as it does a device
+			p.Note = "responds to " + p.Node
+		}
 	case problem.Paused:
 		if seen.Paused == forestall.PausedByIOError {
 			p.Note = "after an I/O error, or because its disk is full"

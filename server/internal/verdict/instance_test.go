@@ -1,6 +1,7 @@
 package verdict
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -25,6 +26,17 @@ func TestSlowRequestIsAnOutageOnlyIfItLastsOrClientsGiveUp(t *testing.T) {
 		seen.Busy, seen.BusyFor = true, forestall.Duration(30*time.Second)
 		if got, why := serves(&forestall.Resource{Role: forestall.RoleServing}, seen, now); got != c.serves {
 			t.Errorf("%s: serves: %t (%v)", name, got, why)
+		}
+	}
+}
+
+func TestOnlyAnInstanceWithAnAgentIsSaidToWorkOnItsOwnHost(t *testing.T) {
+	now := time.Unix(1e9, 0)
+	for _, unchecked := range []bool{false, true} {
+		seen := &facts.Observation{At: now, PassingFrom: []forestall.NodeID{"n1"}, FailingFrom: []forestall.NodeID{"n2"}, Unreachable: true, Unchecked: unchecked}
+		_, why := serves(&forestall.Resource{Role: forestall.RoleServing, Node: "n1"}, seen, now)
+		if text := why.Predicate(); strings.Contains(text, "own host") == unchecked || strings.Contains(text, "n1") != unchecked {
+			t.Errorf("without an agent: %t; it %s", unchecked, text)
 		}
 	}
 }
