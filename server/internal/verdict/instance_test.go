@@ -33,7 +33,8 @@ func TestSlowRequestIsAnOutageOnlyIfItLastsOrClientsGiveUp(t *testing.T) {
 func TestOnlyAnInstanceWithAnAgentIsSaidToWorkOnItsOwnHost(t *testing.T) {
 	now := time.Unix(1e9, 0)
 	for _, unchecked := range []bool{false, true} {
-		seen := &facts.Observation{At: now, PassingFrom: []forestall.NodeID{"n1"}, FailingFrom: []forestall.NodeID{"n2"}, Unreachable: true, Unchecked: unchecked}
+		seen := &facts.Observation{At: now, PassingFrom: []forestall.NodeID{"n1"}, FailingFrom: []forestall.NodeID{"n2"}}
+		seen.Unreachable, seen.Unchecked = true, unchecked
 		_, why := serves(&forestall.Resource{Role: forestall.RoleServing, Node: "n1"}, seen, now)
 		if text := why.Predicate(); strings.Contains(text, "own host") == unchecked || strings.Contains(text, "n1") != unchecked {
 			t.Errorf("without an agent: %t; it %s", unchecked, text)
