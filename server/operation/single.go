@@ -154,19 +154,20 @@ func (r run) stopSource() Step {
 	t := r.task(forestall.VerbFence, r.src, r.plannedStopLimit(r.src))
 	t.How, t.Source = forestall.FenceGraceful, r.dst.Address // the stop waits for no other standby
 	res, done, failure := r.outcome(t)
+	killed := failure == "" && res.Empty && !res.Position.Known()
 	switch {
 	case !done:
 		return r.inFlight(t, res)
-	case failure != "":
-		return r.abort("%s did not stop: %s", r.src.ID, failure)
-	case !res.Empty:
-		return r.abort("could not confirm that all processes of %s have exited: %s", r.src.ID, res.Message)
-	case !res.Position.Known() && r.failsOverAfterKill():
+	case killed && r.continuesAsFailover(r.acceptedLoss()), failure != "" && r.urgent() && r.continuesAsFailover(facts.LossNone):
 		if r.src.Health == forestall.HealthFailed {
 			return r.escalate()
 		}
 		return do(fsm.Transition{Resource: r.src.ID, Trigger: fsm.TriggerFail, Hard: true, Observers: []forestall.NodeID{r.src.Node}, Reason: "it did not stop cleanly"})
-	case !res.Position.Known():
+	case failure != "":
+		return r.abort("%s did not stop: %s", r.src.ID, failure)
+	case !res.Empty:
+		return r.abort("could not confirm that all processes of %s have exited: %s", r.src.ID, res.Message)
+	case killed:
 		if data, sure := r.holdsData(); data || !sure && r.waited() > proveWithin {
 			return r.abort("%s stopped without reporting its final replication position", r.src.ID)
 		} else if !sure {
@@ -179,11 +180,11 @@ func (r run) stopSource() Step {
 		r.advance("activate", "%s stopped at position %s; the new epoch is %d", r.src.ID, res.Position, r.g.NextEpoch()))
 }
 
-// failsOverAfterKill reports whether the repair of a database continues as a failover if its source had to be
-// killed. A rollback would start it again on the host that fails its clients.
-func (r run) failsOverAfterKill() bool {
+// continuesAsFailover reports whether the repair of a database, whose source did not stop cleanly, can fail over with
+// at most the given loss. A rollback would start the source again on the host that fails its clients.
+func (r run) continuesAsFailover(atMost facts.LossKind) bool {
 	p := &r.spec.Policy
-	return r.spec.Capabilities().HoldsData && r.s.LeavesImpaired(r.op) && r.loss(r.dst).Kind <= r.acceptedLoss() &&
+	return r.spec.Capabilities().HoldsData && r.s.LeavesImpaired(r.op) && r.loss(r.dst).Kind <= atMost &&
 		cmp.Or(p.AutonomyFor[forestall.Failover], p.Autonomy) == forestall.Auto
 }
 

@@ -44,6 +44,46 @@ func TestOnlyEarlyMigrationsOffAnUnreliableLinkAreImpatient(t *testing.T) {
 	}
 }
 
+func TestUrgentRepairFailsOverIfItsSourceCannotStopCleanly(t *testing.T) {
+	for name, c := range map[string]struct {
+		world func(*testing.T) *world
+		down  bool
+		want  forestall.ResourceID
+	}{
+		"most requests fail": {synchronous, true, "shop-2"},
+		"few requests fail":  {synchronous, false, "shop-1"},
+		"asynchronous":       {func(t *testing.T) *world { return database(t) }, true, "shop-1"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := c.world(t)
+			spec := w.group().Spec
+			spec.Policy.AutonomyFor = map[forestall.OperationKind]forestall.Autonomy{forestall.Failover: forestall.Auto}
+			w.setSpec(spec)
+			w.must(fsm.RecordDecision{Decision: forestall.Decision{ID: "d", Group: shop, Class: fsm.ClassImpaired, At: w.now}})
+			if err := w.start(forestall.Switchover, fsm.ActorPlanner, func(op *forestall.Operation) {
+				op.Source, op.Destination, op.Decision = "shop-1", "shop-2", "d"
+			}); err != nil {
+				t.Fatal(err)
+			}
+			w.agents["e1"].bad[forestall.VerbFence] = "cannot log in to the destination"
+			for op := w.newest(); op.State == forestall.Running && op.Kind == forestall.Switchover; op = w.newest() {
+				w.now = w.now.Add(round)
+				w.work("e1")
+				w.work("w1")
+				w.collectReports()
+				seen := w.v.Seen["shop-1"]
+				seen.Evidence = &facts.Observation{Running: "yes", At: w.now, Service: facts.Service{Down: c.down, DueSince: w.began}}
+				w.v.Seen["shop-1"] = seen
+				w.advance(op.ID)
+			}
+			clear(w.agents["e1"].bad)
+			if w.runUntilIdle(time.Minute); w.primary() != c.want {
+				t.Errorf("the primary is %q: %+v", w.primary(), w.newest())
+			}
+		})
+	}
+}
+
 func TestWaitForAFenceNamesTheLackOfASuccessor(t *testing.T) {
 	w := database(t)
 	w.must(fsm.Transition{Resource: "shop-1", Trigger: fsm.TriggerFail, Hard: true, Reason: "it exited"})
