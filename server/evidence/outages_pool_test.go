@@ -30,3 +30,14 @@ func TestSessionsThatWaitForAFaultyInstanceAreAnOutage(t *testing.T) {
 		}
 	}
 }
+
+func TestLoginsProveNothingWhileTheStatusSaysThatCommitsWait(t *testing.T) {
+	for awaited := range 2 {
+		s, r := newStore(t), &resource{}
+		r.stamped.seen.AwaitedStandbys = awaited
+		s.resources["db-2"], s.groups["db"] = r, &group{primary: "db-2"}
+		if got := s.count("db", traffic.Group{}, noon).Unproven; got != (awaited > 0) {
+			t.Errorf("%d standbys are awaited; unproven: %t", awaited, got)
+		}
+	}
+}

@@ -53,7 +53,7 @@ type reach struct {
 	advancedAt       time.Time // the replication position last changed
 	unreachableSince time.Time
 	unreachedSince   time.Time // the same, before a second observer has confirmed it
-	strandedAt       time.Time // when that had last gone on for half the tolerance
+	strandedAt       time.Time // the last time at which no other node had reached it for half its tolerance
 
 	// watched is true if the resource keeps running without its agent. selfSufficient is true if
 	// it can also serve traffic without that agent.

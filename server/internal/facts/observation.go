@@ -47,7 +47,8 @@ type Observation struct {
 	ErrorsSince time.Time `json:"errors_since,omitzero"`
 	// SilentSince is FailingSince, or the last sign of life or passing probe if that is later.
 	SilentSince time.Time `json:"silent_since,omitzero"`
-	// JustRecovered is true for ConfirmFor after all its probes have stopped failing, or those of all other nodes after a longer time.
+	// JustRecovered is true for ConfirmFor after an outage. Either all its probes had failed, or no other node had
+	// reached it for half its tolerance.
 	JustRecovered bool `json:"just_recovered,omitempty"`
 	// Serving is true if it shows signs of life although probes fail.
 	Serving bool `json:"serving,omitempty"`
