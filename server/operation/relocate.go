@@ -43,9 +43,9 @@ func (r run) withVM(t forestall.Task, res forestall.Resource) forestall.Task {
 	if r.op.Kind == forestall.Migrate && t.Verb == forestall.VerbReceive {
 		t.VM.Guest = r.v.Guest
 	}
-	// The last attempt before a restart on another host keeps waiting, because that restart loses the guest's memory.
+	// Later attempts are made only if the VM cannot be restarted elsewhere, so they keep waiting.
 	if loss := r.v.Seen[res.ID].evidence().Service; t.Verb == forestall.VerbMigrate && r.s.LeavesImpaired(r.op) && loss.Cause == facts.ByLink {
-		t.VM.Impatient = facts.FailedMigrations(r.s, res.Group, loss.Since) < facts.MigrationAttempts-1
+		t.VM.Impatient = facts.FailedMigrations(r.s, res.Group, loss.Since) < facts.MigrationAttempts
 	}
 	return t
 }

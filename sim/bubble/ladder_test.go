@@ -51,6 +51,12 @@ func TestVMThatCannotMigrateOffLossyLinkIsRestartedElsewhere(t *testing.T) {
 		if got := o.got[in.groups[0].ID]; slices.Max(got.failed) > 2*time.Minute || got.kills != 1 || len(o.unsafe)+len(o.poweredOff) > 0 {
 			t.Errorf("%v %v\n%s", got, o.unsafe, strings.Join(o.history, "\n"))
 		}
+		// On a flapping link, a delay between the attempts would miss the time for which it is up.
+		tried := slices.DeleteFunc(slices.Collect(r.State().History(in.groups[0].ID)), func(op forestall.Operation) bool { return op.Kind != forestall.Migrate })
+		slices.SortFunc(tried, func(a, b forestall.Operation) int { return a.CreatedAt.Compare(b.CreatedAt) })
+		if len(tried) != 2 || tried[1].CreatedAt.Sub(tried[0].EndedAt) > 2*time.Second {
+			t.Errorf("want two migrations in quick succession, got %d:\n%s", len(tried), strings.Join(o.history, "\n"))
+		}
 	})
 }
 

@@ -9,7 +9,7 @@ import (
 )
 
 // MigrationAttempts is how many migrations off an unreliable link must fail before a VM is restarted elsewhere.
-const MigrationAttempts = 3
+const MigrationAttempts = 2
 
 // FailedMigrations counts the migrations of a group that began after a time, and have failed.
 func FailedMigrations(s fsm.State, g forestall.GroupID, after time.Time) (count int) {
