@@ -39,6 +39,7 @@ type group struct {
 	written    forestall.Position // as last reported by the primary
 	offsetSize forestall.Bytes
 	writtenAt  time.Time
+	awaitedAt  time.Time // its commits were last seen to wait for a synchronous standby
 	confirmed  map[forestall.ResourceID]confirmation
 	recent     []primaryReport                   // of the last recentWrites before writtenAt, oldest first
 	progress   map[forestall.ResourceID]progress // of the standbys, under this primary

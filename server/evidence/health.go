@@ -41,6 +41,9 @@ func (s *Store) observe(g *group, id forestall.ResourceID, r *resource, seen *sc
 	if r.address != "" {
 		seen.Overload, seen.AwaitedStandbys = g.overload, s.awaitedStandbys(g, r, seen, now)
 	}
+	if seen.AwaitedStandbys > 0 {
+		g.awaitedAt = now
+	}
 	s.classifyProbes(r, seen, now)
 	seen.BlockedFrom, seen.UndecidedOn = s.blockedFrom(r, seen, now), s.undecidedOn(r, seen, now)
 	s.observeLife(g, r, seen, now)

@@ -40,7 +40,7 @@ func (s *Store) count(g forestall.GroupID, more traffic.Group, now time.Time) (c
 		}
 	}
 	commitsWait := s.commitsWait(s.groups[g], now)
-	c.Unproven = c.Unproven || commitsWait || s.awaitsStandbys(s.groups[g])
+	c.Unproven = c.Unproven || commitsWait || s.groups[g] != nil && now.Sub(s.groups[g].awaitedAt) <= 2*reportInterval // a count can span two seconds
 	c.Failed += int(more.Refused)
 	// Behind a link that drops large packets, the routers mistake the start of a lost response for a response.
 	c.Partial = s.groups[g] != nil && s.anyOther(s.groups[g], nil, func(r *resource) bool { return r.link.onlySmall })
@@ -105,11 +105,6 @@ func (r *resource) respondsInVain(exchanges uint64, now time.Time) bool {
 	onlyLogins := r.holdsData && exchanges == 0 && now.Sub(latest(r.service.probedAt, r.service.blockedAt)) <= reportTimeout
 	starts := r.holdsData && (r.stamped.seen.ReadOnly || now.Sub(r.startedAt) <= reportTimeout)
 	return onlyLogins || starts || r.link.onlySmall
-}
-
-// awaitsStandbys reports whether the latest observation of the primary of g shows that its commits wait.
-func (s *Store) awaitsStandbys(g *group) bool {
-	return g != nil && s.resources[g.primary] != nil && s.resources[g.primary].stamped.seen.AwaitedStandbys > 0
 }
 
 // commitsWait reports whether too few synchronous standbys have kept up with the primary's latest report. Unlike

@@ -6,6 +6,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/internal/traffic"
+	"github.com/forestall/forestall/server/internal/facts"
 )
 
 func TestSessionsThatWaitForAFaultyInstanceAreAnOutage(t *testing.T) {
@@ -31,13 +32,18 @@ func TestSessionsThatWaitForAFaultyInstanceAreAnOutage(t *testing.T) {
 	}
 }
 
-func TestLoginsProveNothingWhileTheStatusSaysThatCommitsWait(t *testing.T) {
-	for awaited := range 2 {
-		s, r := newStore(t), &resource{}
-		r.stamped.seen.AwaitedStandbys = awaited
-		s.resources["db-2"], s.groups["db"] = r, &group{primary: "db-2"}
-		if got := s.count("db", traffic.Group{}, noon).Unproven; got != (awaited > 0) {
-			t.Errorf("%d standbys are awaited; unproven: %t", awaited, got)
+// The wait of a new primary for its standby can begin and end between two counts.
+func TestBriefWaitForAStandbyLeavesTheNextCountUnproven(t *testing.T) {
+	s, began := newStore(t), noon.Add(time.Minute)
+	r := s.resources["shop-1"]
+	r.address = "192.0.2.1:5432"
+	for _, waits := range []*forestall.SyncSet{{K: 1, Members: []forestall.ResourceID{"shop-2"}}, nil} {
+		r.observed = forestall.Observed{At: began, Running: "yes", Data: &forestall.DataState{Waits: waits}}
+		s.observe(s.groups["shop"], "shop-1", r, &facts.Observation{At: began, Running: "yes"}, began)
+	}
+	for after, want := range map[time.Duration]bool{1900 * time.Millisecond: true, 3 * time.Second: false} {
+		if got := s.count("shop", traffic.Group{}, began.Add(after)).Unproven; got != want {
+			t.Errorf("after %s, unproven: %t", after, got)
 		}
 	}
 }
