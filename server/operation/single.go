@@ -167,7 +167,7 @@ func (r run) stopSource() Step {
 		return r.abort("%s did not stop: %s", r.src.ID, failure)
 	case !res.Empty:
 		return r.abort("could not confirm that all processes of %s have exited: %s", r.src.ID, res.Message)
-	case killed:
+	case !res.Position.Known():
 		if data, sure := r.holdsData(); data || !sure && r.waited() > proveWithin {
 			return r.abort("%s stopped without reporting its final replication position", r.src.ID)
 		} else if !sure {
