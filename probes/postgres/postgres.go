@@ -139,12 +139,15 @@ func failureOf(err error) forestall.ProbeFailure {
 }
 
 // work checks replay on a standby or commits a write on a primary, and describes the result.
+//
+// The queries call the functions behind pg_stat_activity and pg_stat_wal_receiver. A new backend
+// needs as much CPU time to expand those views as it does to start.
 func (p *prober) work(ctx context.Context, c *pgx.Conn) (string, error) {
 	var standby bool
 	var stuck int
 	var on string
 	err := c.QueryRow(ctx, `SELECT pg_is_in_recovery(), count(pid), coalesce(max(wait_event_type || ' ' || wait_event), 'an unknown event'), $2::text
-		FROM (SELECT) one LEFT JOIN pg_stat_activity ON application_name = $1 AND usename = current_user AND pid <> pg_backend_pid()
+		FROM pg_stat_get_activity(NULL) WHERE application_name = $1 AND pg_get_userbyid(usesysid) = current_user AND pid <> pg_backend_pid()
 		AND state = 'active' AND query_start < clock_timestamp() - interval '5 s'`, name, session.Padding).Scan(&standby, &stuck, &on, nil)
 	if err != nil {
 		return "", fmt.Errorf("first query: %w", err)
@@ -193,11 +196,10 @@ func (p *prober) write(ctx context.Context, c *pgx.Conn) (string, error) {
 
 const replayQuery = `SELECT r.pid IS NOT NULL, coalesce(r.status, ''), coalesce(pg_last_wal_replay_lsn() - '0/0', 0)::bigint,
 	coalesce(greatest(r.latest_end_lsn, pg_last_wal_receive_lsn()) - '0/0', 0)::bigint, pg_get_wal_replay_pause_state(), current_setting('recovery_min_apply_delay'),
-	EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'startup' AND wait_event = 'RecoveryApplyDelay'),
-	EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'startup' AND (wait_event LIKE 'RecoveryConflict%' OR wait_event_type IN ('Lock', 'BufferPin'))),
-	coalesce(r.last_msg_receipt_time < clock_timestamp() - interval '2 s', false)
-		AND EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'startup' AND wait_event = 'RecoveryWalStream')
-	FROM (SELECT) one LEFT JOIN pg_stat_wal_receiver r ON true`
+	(s.wait_event = 'RecoveryApplyDelay') IS TRUE,
+	(s.wait_event LIKE 'RecoveryConflict%' OR s.wait_event_type IN ('Lock', 'BufferPin')) IS TRUE,
+	(s.wait_event = 'RecoveryWalStream' AND r.last_msg_receipt_time < clock_timestamp() - interval '2 s') IS TRUE
+	FROM pg_stat_get_wal_receiver() r LEFT JOIN pg_stat_get_activity(NULL) s ON s.backend_type = 'startup'`
 
 // checkReplay checks that a standby has replayed all received WAL, or makes progress during
 // the probe.
