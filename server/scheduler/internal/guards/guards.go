@@ -184,7 +184,7 @@ func Retry(k *situation.Group, p situation.Proposal) forestall.Guard {
 		wait, full = situation.RetryAfter, situation.OutageDelayMax
 	}
 	wait = min(wait<<min(a.Failures-1, 10), max(full, wait))
-	if p.Repair && p.Kind == forestall.Migrate && a.Failures < facts.MigrationAttempts && k.Condition(p.Source).Losing {
+	if p.Repair && p.Kind == forestall.Migrate && a.Failures < facts.MigrationAttempts && k.LosesOnLink(p.Source) {
 		wait = 0 // a flapping link has only just returned
 	}
 	if p.Kind == forestall.PreProvision && k.CommitsBlocked() { // the delay grows only when a new copy on that node has failed too

@@ -34,6 +34,11 @@ func (k *Group) Running(m *Member) bool { return k.Condition(m).Runs() }
 // Exited reports whether the agent of m has just reported that all its processes have exited.
 func (k *Group) Exited(m *Member) bool { return k.Condition(m).Process == facts.Exited }
 
+// LosesOnLink reports whether m loses requests because of its host's link.
+func (k *Group) LosesOnLink(m *Member) bool {
+	return k.Condition(m).Losing && m.Seen.Service.Cause == facts.ByLink
+}
+
 // LossIfPromoted returns which acknowledged writes a promotion of m would lose.
 func (k *Group) LossIfPromoted(m *Member) facts.Loss {
 	rec := facts.Record{External: k.In.ExternalPrimary() != "", PrimaryOutdated: k.In.Status.PrimaryOutdated, Held: k.In.Status.Held}

@@ -102,7 +102,7 @@ type Request struct {
 
 // Version identifies this planner. A stored decision can be re-run only by the version
 // that made it, so raise it with every change that can alter a decision or its text.
-const Version = "plan/42"
+const Version = "plan/43"
 
 // Snapshot is the planner's complete input for one group. It contains only integers,
 // strings, UTC times and the decimals of the spec as written, so its JSON encoding is

@@ -87,8 +87,7 @@ func RestartElsewhere(k *situation.Group) situation.Proposal {
 
 // cannotMigrate reports whether the VM loses its requests on an unreliable link, which has also ended its migrations.
 func cannotMigrate(k *situation.Group) bool {
-	m := k.Source
-	return k.Condition(m).Losing && m.Seen.Service.Cause == facts.ByLink && k.Attempt(forestall.Migrate).Failures >= facts.MigrationAttempts
+	return k.LosesOnLink(k.Source) && k.Attempt(forestall.Migrate).Failures >= facts.MigrationAttempts
 }
 
 // AwaitGuest takes no action on a failed guest whose VM still runs, because a reboot looks the
