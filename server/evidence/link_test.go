@@ -126,3 +126,32 @@ func TestEndOfASharedOutageFavorsNoMember(t *testing.T) {
 		}
 	}
 }
+
+// A host that is short of CPU time responds late to all probes, and its own node may be the last to report that.
+func TestRepeatedStallsAreNotBlamedOnTheLink(t *testing.T) {
+	p := newAsyncPair(t)
+	second := func(late ...forestall.NodeID) facts.Service {
+		now := at(p.second + 1)
+		for _, node := range []forestall.NodeID{"east-1", "west-1", "north-1"} {
+			e := forestall.Evidence{Resource: "shop-1", Signal: "probe.write", PassedBefore: true, At: now, TTL: forestall.Duration(TTL)}
+			if slices.Contains(late, node) {
+				e.Value, e.Failure = 1, forestall.ProbeNoResponse
+			}
+			p.leader.Report(node, now, []forestall.Evidence{e}, nil, nil)
+		}
+		p.written -= 100 // its log stands still
+		return p.run(1, 0).leader.observeAndView(p, at(p.second)).Seen["shop-1"].Service
+	}
+	for range 20 {
+		second()
+	}
+	for range 2 {
+		for range 4 {
+			second()
+		}
+		second("west-1", "north-1")
+	}
+	if loss := second("east-1", "west-1", "north-1"); loss.Since.IsZero() || loss.Cause == facts.ByLink {
+		t.Errorf("%+v", loss)
+	}
+}

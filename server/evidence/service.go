@@ -27,6 +27,7 @@ type measurement struct {
 	cutOff   bool // the probes have shown a total loss, and have not recovered
 	// When the probes last showed a loss, and one that the host's link explains.
 	probedAt, linkAt time.Time
+	droppedAt        time.Time // that link last lost packets, connections or reports; late responses may have another cause
 	commitsWaitedAt  time.Time // for a synchronous standby
 	busyAt           time.Time // a probe last found a database busy, as when it has no free connection
 	blockedAt        time.Time // see blockedByClient and poolWaits
@@ -39,7 +40,7 @@ type measurement struct {
 // afterRestart returns what still counts after a restart in place, which does not repair the host's link.
 func (m *measurement) afterRestart() (kept measurement) {
 	if !m.Since.IsZero() && m.linkAt.After(m.Since) {
-		kept = measurement{Account: m.Account, linkAt: m.linkAt}
+		kept = measurement{Account: m.Account, linkAt: m.linkAt, droppedAt: m.linkAt}
 		kept.Outage = 0
 	}
 	return kept
@@ -66,7 +67,7 @@ func (s *Store) measure(id forestall.ResourceID, r *resource, seen *scheduler.Ob
 	}
 	reconnected := r.stamped.seen.Isolated && r.unreachableSince.IsZero() // the leader or a client may get through before the probes do
 	resumed := m.cutOff && (lost < 1 || reconnected || now.Sub(r.allFailedAt) <= reportInterval) && len(seen.PassingFrom) > 0
-	if r.link.slowAt.After(m.linkAt) && m.linkAt.Sub(m.Since) <= reportTimeout { // other nodes' probes were only the first to fail
+	if r.link.slowAt.After(m.linkAt) && m.droppedAt.Sub(m.Since) <= reportTimeout { // other nodes' probes were only the first to fail
 		m.linkAt = time.Time{}
 	}
 	silentFor := min(now.Sub(since)+reportInterval, TTL)        // since the first of the failed probes was sent
@@ -87,6 +88,9 @@ func (s *Store) measure(id forestall.ResourceID, r *resource, seen *scheduler.Ob
 	if m.cutOff = lost == 1 || m.cutOff && !resumed; lost > 0 {
 		if m.probedAt = now; link {
 			m.linkAt = now
+		}
+		if link && (!seen.Failure.TimedOut() || now.Sub(r.link.lossyAt) <= TTL || s.node(r.owner).notReporting(now)) {
+			m.droppedAt = now
 		}
 	}
 	if r.holdsData && seen.Failure == forestall.ProbeBusy {
