@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/forestall/forestall/internal/testkit/faults"
+	"github.com/forestall/forestall/internal/testkit/timers"
 )
 
 // firstProcess is the environment variable that makes the program run as the init process of
@@ -44,6 +45,7 @@ func First() {
 	}
 	name := os.Getenv(firstProcess)
 	if name == "" {
+		timers.Coalesce()
 		return
 	}
 	if err := setUpNamespaces(name, os.Getenv("HOME_DIR"), os.Getenv("IMAGE")); err != nil {

@@ -23,7 +23,13 @@ import (
 	"github.com/forestall/forestall/internal/host/local"
 	"github.com/forestall/forestall/internal/localcluster"
 	"github.com/forestall/forestall/internal/testkit/testdir"
+	"github.com/forestall/forestall/internal/testkit/timers"
 )
+
+func TestMain(m *testing.M) {
+	timers.Coalesce()
+	m.Run()
+}
 
 // programs returns the directory of the built programs, and fails the test if one is missing.
 func programs(t *testing.T) string {
