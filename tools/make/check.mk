@@ -66,9 +66,14 @@ check-dev:
 
 # The smoke tests allow no timeout, so they do not run beside check-hosts. Its PostgreSQL backends each
 # have a session, which gets as much CPU time as a whole test cluster (see autogroup in sched(7)).
-check-smoke:
+check-smoke: compile-grpcurl
 	+@$(call run,smoke)
 check-smoke: export SMOKE := -parallel 3 -skip='DevRunsScenariosHeadless|DemoMovesBeforeTheCrash'
+
+# TestAPIGuide would otherwise compile it beside the rollouts, and make their requests time out.
+.PHONY: compile-grpcurl
+compile-grpcurl:
+	go -C tools/grpcurl tool -n grpcurl >/dev/null
 
 # Each of these suites mostly waits, and leaves about three quarters of two cores idle.
 .PHONY: check-hosts-ui check-hosts-root
