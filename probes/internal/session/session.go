@@ -33,6 +33,7 @@ type Watch struct {
 type server struct {
 	checking, ignores bool
 	patience          time.Duration
+	greetedAt         time.Time
 }
 
 // Refine returns the result r of a probe, with forestall.ProbeNoSession instead of a timeout once a connection in
@@ -51,7 +52,7 @@ func (w *Watch) Refine(ctx context.Context, address string, r probes.Result) pro
 		}
 		w.servers[address] = s
 	}
-	if !s.checking && r.Failure == forestall.ProbeNoResponse {
+	if !s.checking && r.Failure == forestall.ProbeNoResponse && time.Since(s.greetedAt) > patience { // each check adds to an overload
 		s.checking = true
 		go w.check(context.WithoutCancel(ctx), address, s)
 	}
@@ -77,6 +78,6 @@ func (w *Watch) check(ctx context.Context, address string, s *server) {
 		s.ignores = ctx.Err() != nil || string(first) == w.Refusal
 	}
 	if err == nil && !s.ignores {
-		s.patience = slowPatience
+		s.patience, s.greetedAt = slowPatience, time.Now()
 	}
 }

@@ -2,6 +2,7 @@ package session
 
 import (
 	"net"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -35,5 +36,29 @@ func TestTimeoutBecomesNoSessionOnlyIfServerBeginsNone(t *testing.T) {
 		if got := w.Refine(t.Context(), address, probes.Result{}); got.Failure != "" {
 			t.Errorf("a passing probe: %+v", got)
 		}
+	}
+}
+
+func TestOverloadedServerIsNotCheckedAfterEveryTimeout(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	var checks atomic.Int32
+	go func() {
+		for c, err := l.Accept(); err == nil; c, err = l.Accept() {
+			checks.Add(1)
+			_, _ = c.Write([]byte("N"))
+			_ = c.Close()
+		}
+	}()
+	var w Watch
+	for range 10 {
+		w.Refine(t.Context(), l.Addr().String(), probes.Result{Failure: forestall.ProbeNoResponse})
+		time.Sleep(20 * time.Millisecond)
+	}
+	if n := checks.Load(); n > 1 {
+		t.Errorf("%d connections in addition to the probes", n)
 	}
 }
