@@ -1,6 +1,5 @@
-// Package postgres probes a PostgreSQL server over a new connection. A primary must
-// commit a write to the table forestall.probe. A standby must be replaying the WAL
-// that it has received.
+// Package postgres probes a PostgreSQL server. A primary must commit a write to the table
+// forestall.probe. A standby must be replaying the WAL that it has received.
 //
 // The probe tests only the server itself. Its commit does not wait for synchronous
 // standbys, and a standby that receives no WAL is inconclusive, because the primary
@@ -48,6 +47,7 @@ var sslRequest = []byte{0, 0, 0, 8, 4, 210, 22, 47}
 type prober struct {
 	sessions session.Watch
 	opener   pglogin.Opener
+	kept     keptSessions
 	host     string // key of the probe's row, so that each probing node writes its own
 }
 
@@ -82,8 +82,14 @@ func (p *prober) probe(ctx context.Context, t probes.Target) probes.Result {
 	return p.sessions.Refine(ctx, t.Address, r)
 }
 
-// session logs in and checks the server.
+// session checks the server, in a new session unless one has been kept.
 func (p *prober) session(ctx context.Context, t probes.Target) (string, error) {
+	if c := p.kept.take(t.Address); c != nil {
+		// A first query fails in a session that the server has ended, although a new one may work.
+		if summary, err := p.work(ctx, t, c); !errors.Is(err, errFirstQuery) || ctx.Err() != nil {
+			return summary, err
+		}
+	}
 	g, timeout := t.Group.Postgres, cmp.Or(max(t.Spec.Timeout.D(), 0), time.Second)
 	login := pglogin.Login{User: g.User, Database: "postgres", SSLMode: g.SSLMode, PasswordFile: g.PasswordFile, PasswordCommand: g.PasswordCommand}
 	if g.TLS == forestall.TLSIssued {
@@ -102,9 +108,10 @@ func (p *prober) session(ctx context.Context, t probes.Target) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	defer pglogin.Close(c)
-	return p.work(ctx, c)
+	return p.work(ctx, t, &keptSession{c, time.Now().Add(min(keptFor, 5*timeout))})
 }
+
+var errFirstQuery = errors.New("first query")
 
 // errUnclear marks an error that makes the probe inconclusive.
 var errUnclear = errors.New("the server's health cannot be determined")
@@ -138,19 +145,27 @@ func failureOf(err error) forestall.ProbeFailure {
 	return forestall.ProbeInconclusive // the probe's login, privileges, database or table have changed
 }
 
-// work checks replay on a standby or commits a write on a primary, and describes the result.
+// work checks replay on a standby or commits a write on a primary, and describes the result. It closes or keeps s.
 //
 // The queries call the functions behind pg_stat_activity and pg_stat_wal_receiver. A new backend
 // needs as much CPU time to expand those views as it does to start.
-func (p *prober) work(ctx context.Context, c *pgx.Conn) (string, error) {
+func (p *prober) work(ctx context.Context, t probes.Target, s *keptSession) (string, error) {
 	var standby bool
+	c := s.Conn
+	defer func() {
+		if standby && !t.Own && !c.IsClosed() && time.Until(s.until) > t.Spec.Interval.D() {
+			p.kept.put(t.Address, s)
+		} else {
+			pglogin.Close(c)
+		}
+	}()
 	var stuck int
 	var on string
 	err := c.QueryRow(ctx, `SELECT pg_is_in_recovery(), count(pid), coalesce(max(wait_event_type || ' ' || wait_event), 'an unknown event'), $2::text
 		FROM pg_stat_get_activity(NULL) WHERE application_name = $1 AND pg_get_userbyid(usesysid) = current_user AND pid <> pg_backend_pid()
 		AND state = 'active' AND query_start < clock_timestamp() - interval '5 s'`, name, session.Padding).Scan(&standby, &stuck, &on, nil)
 	if err != nil {
-		return "", fmt.Errorf("first query: %w", err)
+		return "", fmt.Errorf("%w: %w", errFirstQuery, err)
 	}
 	switch {
 	case standby:

@@ -298,3 +298,43 @@ func until(t *testing.T, w probes.Target, verdict probes.Verdict, words string) 
 		}
 	}
 }
+
+func TestOnlyOtherNodesKeepTheirSessionOnAStandby(t *testing.T) {
+	s := pgtest.New(t, 0)
+	standby := s.Standby(t, "")
+	sessions := func(s *pgtest.Server, own bool) string {
+		w, p := target(s), New()
+		w.Own, w.Spec.Interval = own, forestall.Duration(time.Second)
+		began := s.SQL(t, "SELECT now()")
+		for range 3 {
+			if r := p(t.Context(), w); r.Verdict != probes.Pass {
+				t.Fatalf("%+v", r)
+			}
+		}
+		time.Sleep(300 * time.Millisecond) // for closed sessions to end
+		return s.SQL(t, "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'forestall-probe' AND backend_start > '"+began+"'")
+	}
+	own := target(standby)
+	own.Own = true
+	until(t, own, probes.Pass, "replayed all received WAL")
+	if got := [...]string{sessions(s, false), sessions(standby, true), sessions(standby, false)}; got != [...]string{"0", "0", "1"} {
+		t.Errorf("sessions left by another node on the primary, and by the own and another node on the standby: %v", got)
+	}
+	for began := time.Now(); standby.SQL(t, "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'forestall-probe'") != "0"; {
+		if time.Since(began) > time.Minute {
+			t.Fatal("the session is still open")
+		}
+		time.Sleep(200 * time.Millisecond)
+	}
+
+	w, p := target(standby), New()
+	p(t.Context(), w)
+	standby.SQL(t, "SELECT count(pg_terminate_backend(pid, 5000)) FROM pg_stat_activity WHERE application_name = 'forestall-probe'")
+	if r := p(t.Context(), w); r.Verdict != probes.Pass {
+		t.Errorf("after its session has ended: %+v", r)
+	}
+	standby.Stop(t)
+	if r := p(t.Context(), w); r.Failure != forestall.ProbeRefused {
+		t.Errorf("after a stop: %+v", r)
+	}
+}
