@@ -182,7 +182,8 @@ func (d *database) queryState(ctx context.Context) (*state, error) {
 		d.conn = c
 	}
 	var s state
-	err := d.conn.QueryRow(ctx, stateQueryFor(d.conn.PgConn().ParameterStatus("server_version")), d.slow.Seconds()).Scan(&s.Standby, &s.Sees, &s.Room,
+	query := stateQueryFor(d.conn.PgConn().ParameterStatus("server_version"))
+	err := d.conn.QueryRow(ctx, query, pglogin.Repeated, d.slow.Seconds()).Scan(&s.Standby, &s.Sees, &s.Room,
 		&s.Clients, &s.Busy, &s.Blocked, &s.BlockedFor, &s.Oldest, &s.Slow, &s.Awaiting, &s.Flushing,
 		&s.Transactions, &s.Writes, &s.Age, &s.Multis, &s.Held, &s.Idle, &s.Keep, &s.SyncTime, &s.Syncs, &s.Failed, &s.Behind, &s.BehindFor)
 	return &s, err

@@ -38,6 +38,9 @@ type Login struct {
 	External        bool          // Forestall may not manage the server's access rules
 }
 
+// Repeated, as the first argument of a query, makes the session keep its plan. Planning the statistics views costs more than reading them.
+const Repeated = pgx.QueryExecModeCacheStatement
+
 // ErrSecret means that the password could not be read, so no connection was attempted.
 var ErrSecret = errors.New("the password is unavailable")
 
@@ -62,8 +65,8 @@ type secret struct {
 }
 
 // Open connects to address (host:port) with the given application name and session
-// settings. The connection uses the simple query protocol, so it prepares no
-// statements.
+// settings. The connection uses the simple query protocol, so it prepares only the
+// statements that are marked as [Repeated].
 func (o *Opener) Open(ctx context.Context, l Login, address, name string, settings map[string]string) (*pgx.Conn, error) {
 	host, text, err := net.SplitHostPort(address)
 	if err != nil {
