@@ -190,7 +190,7 @@ func fromPosition(p *forestallpb.Position) forestall.Position {
 func RouterStatus(s forestall.RouterStatus) *forestallpb.RouterStatus {
 	return &forestallpb.RouterStatus{
 		Group: string(s.Group), Version: s.Version, Waiting: int32(s.Waiting), Error: s.Error, Unchecked: s.Unchecked, Asked: s.Asked,
-		Reads: all(s.Reads, readStatus), ReadError: s.ReadError, Refused: s.Refused, Limited: s.Limited,
+		Reads: all(s.Reads, readStatus), ReadError: s.ReadError, Refused: s.Refused, Limited: s.Limited, Unreported: s.Unreported,
 		Endpoints: all(s.Endpoints, func(e forestall.EndpointStatus) *forestallpb.EndpointStatus {
 			return &forestallpb.EndpointStatus{
 				Resource: string(e.Resource), Open: int32(e.Open), Held: int32(e.Held), Cut: int32(e.Cut), Total: e.Total, Failed: e.Failed, Bytes: e.Bytes,
@@ -207,7 +207,7 @@ func RouterStatus(s forestall.RouterStatus) *forestallpb.RouterStatus {
 func FromRouterStatus(s *forestallpb.RouterStatus) forestall.RouterStatus {
 	return forestall.RouterStatus{
 		Group: forestall.GroupID(s.GetGroup()), Version: s.GetVersion(), Waiting: int(s.GetWaiting()), Error: s.GetError(), Unchecked: s.GetUnchecked(), Asked: s.GetAsked(),
-		Reads: all(s.GetReads(), fromReadStatus), ReadError: s.GetReadError(), Refused: s.GetRefused(), Limited: s.GetLimited(),
+		Reads: all(s.GetReads(), fromReadStatus), ReadError: s.GetReadError(), Refused: s.GetRefused(), Limited: s.GetLimited(), Unreported: s.GetUnreported(),
 		Endpoints: all(s.GetEndpoints(), func(e *forestallpb.EndpointStatus) forestall.EndpointStatus {
 			return forestall.EndpointStatus{
 				Resource: forestall.ResourceID(e.GetResource()), Open: int(e.GetOpen()), Held: int(e.GetHeld()), Cut: int(e.GetCut()), Total: e.GetTotal(), Failed: e.GetFailed(), Bytes: e.GetBytes(),

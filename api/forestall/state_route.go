@@ -43,6 +43,8 @@ type RouterStatus struct {
 	// that exceeded the group's share of the router.
 	Refused uint64 `json:"refused,omitempty"`
 	Limited uint64 `json:"limited,omitempty"`
+	// Unreported counts the failed requests that no leader has acknowledged. Only the first report of an agent's stream has it.
+	Unreported uint64 `json:"unreported,omitempty"`
 	// Reads lists the resources behind the read-only address.
 	Reads []ReadStatus `json:"reads,omitempty"`
 	// ReadError explains why the node cannot serve the read-only address or the role checks.

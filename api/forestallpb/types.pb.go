@@ -10260,11 +10260,12 @@ type RouterStatus struct {
 	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
 	Waiting       int32                  `protobuf:"varint,3,opt,name=waiting,proto3" json:"waiting,omitempty"`
 	Endpoints     []*EndpointStatus      `protobuf:"bytes,4,rep,name=endpoints,proto3" json:"endpoints,omitempty"`
-	Error         string                 `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`         // why the router cannot serve the route; empty on success
-	Unchecked     []string               `protobuf:"bytes,6,rep,name=unchecked,proto3" json:"unchecked,omitempty"` // integrations that apply the route without checking epochs
-	Asked         uint64                 `protobuf:"varint,7,opt,name=asked,proto3" json:"asked,omitempty"`        // client connections (requests for protocol http) handled by this router
-	Refused       uint64                 `protobuf:"varint,8,opt,name=refused,proto3" json:"refused,omitempty"`    // those of asked that reached no endpoint
-	Limited       uint64                 `protobuf:"varint,9,opt,name=limited,proto3" json:"limited,omitempty"`    // those of refused that exceeded the group's share of the router
+	Error         string                 `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`             // why the router cannot serve the route; empty on success
+	Unchecked     []string               `protobuf:"bytes,6,rep,name=unchecked,proto3" json:"unchecked,omitempty"`     // integrations that apply the route without checking epochs
+	Asked         uint64                 `protobuf:"varint,7,opt,name=asked,proto3" json:"asked,omitempty"`            // client connections (requests for protocol http) handled by this router
+	Refused       uint64                 `protobuf:"varint,8,opt,name=refused,proto3" json:"refused,omitempty"`        // those of asked that reached no endpoint
+	Limited       uint64                 `protobuf:"varint,9,opt,name=limited,proto3" json:"limited,omitempty"`        // those of refused that exceeded the group's share of the router
+	Unreported    uint64                 `protobuf:"varint,10,opt,name=unreported,proto3" json:"unreported,omitempty"` // failed requests that no leader has acknowledged; only in the first report of an agent's stream
 	Reads         []*ReadStatus          `protobuf:"bytes,360,rep,name=reads,proto3" json:"reads,omitempty"`
 	ReadError     string                 `protobuf:"bytes,361,opt,name=read_error,json=readError,proto3" json:"read_error,omitempty"` // why the read-only address or the role checks are not served
 	unknownFields protoimpl.UnknownFields
@@ -10360,6 +10361,13 @@ func (x *RouterStatus) GetRefused() uint64 {
 func (x *RouterStatus) GetLimited() uint64 {
 	if x != nil {
 		return x.Limited
+	}
+	return 0
+}
+
+func (x *RouterStatus) GetUnreported() uint64 {
+	if x != nil {
+		return x.Unreported
 	}
 	return 0
 }
@@ -14746,7 +14754,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x06weight\x18\x03 \x01(\x05R\x06weight\x12\x1a\n" +
 	"\bdraining\x18\x04 \x01(\bR\bdraining\x125\n" +
 	"\bdrain_by\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\adrainBy\x12\x16\n" +
-	"\x06mirror\x18\x06 \x01(\bR\x06mirror\"\xe3\x02\n" +
+	"\x06mirror\x18\x06 \x01(\bR\x06mirror\"\x83\x03\n" +
 	"\fRouterStatus\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x18\n" +
@@ -14756,7 +14764,11 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\tunchecked\x18\x06 \x03(\tR\tunchecked\x12\x14\n" +
 	"\x05asked\x18\a \x01(\x04R\x05asked\x12\x18\n" +
 	"\arefused\x18\b \x01(\x04R\arefused\x12\x18\n" +
-	"\alimited\x18\t \x01(\x04R\alimited\x12/\n" +
+	"\alimited\x18\t \x01(\x04R\alimited\x12\x1e\n" +
+	"\n" +
+	"unreported\x18\n" +
+	" \x01(\x04R\n" +
+	"unreported\x12/\n" +
 	"\x05reads\x18\xe8\x02 \x03(\v2\x18.forestall.v1.ReadStatusR\x05reads\x12\x1e\n" +
 	"\n" +
 	"read_error\x18\xe9\x02 \x01(\tR\treadError\"n\n" +

@@ -79,6 +79,15 @@ type Group struct {
 	Resources               map[forestall.ResourceID]Counts
 }
 
+// Unserved returns the number of requests whose failure their clients noticed.
+func (g Group) Unserved() (n uint64) {
+	for _, c := range g.Resources {
+		lost := growth(c.Lost(), c.Retried)
+		n, g.Refused = n+lost, growth(g.Refused, min(c.Failed, lost)) // a refusal may follow a failed attempt
+	}
+	return n + g.Refused
+}
+
 func growth(now, then uint64) uint64 { return now - min(now, then) }
 
 // Since returns the traffic between two readings of a Record.

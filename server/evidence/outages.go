@@ -32,16 +32,14 @@ func (s *Store) CountOutages(now time.Time) {
 
 func (s *Store) count(g forestall.GroupID, more traffic.Group, now time.Time) (c served.Count) {
 	for id, counts := range more.Resources {
-		lost := counts.Lost() - min(counts.Retried, counts.Lost())
-		more.Refused -= min(more.Refused, counts.Failed, lost) // a refusal may follow a failed attempt
-		c.Done, c.Failed = c.Done+responses(&counts), c.Failed+int(lost)
+		c.Done += responses(&counts)
 		if r := s.resources[id]; r != nil && responses(&counts) > 0 && r.respondsInVain(counts.Exchanges, now) {
 			c.Unproven = true
 		}
 	}
 	commitsWait := s.commitsWait(s.groups[g], now)
 	c.Unproven = c.Unproven || commitsWait || s.groups[g] != nil && now.Sub(s.groups[g].awaitedAt) <= 2*reportInterval // a count can span two seconds
-	c.Failed += int(more.Refused)
+	c.Failed = int(more.Unserved())
 	// Behind a link that drops large packets, the routers mistake the start of a lost response for a response.
 	c.Partial = s.groups[g] != nil && s.anyOther(s.groups[g], nil, func(r *resource) bool { return r.link.onlySmall })
 	for node, st := range s.routers[g] {

@@ -47,3 +47,17 @@ func TestBriefWaitForAStandbyLeavesTheNextCountUnproven(t *testing.T) {
 		}
 	}
 }
+
+func TestFailuresBeforeAnElectionAreAPartialOutage(t *testing.T) {
+	s := newStore(t)
+	for second := range 3 {
+		st := forestall.RouterStatus{Group: "shop", Asked: 1000, Refused: 90, Unreported: 80}
+		s.Report("east-1", noon.Add(time.Duration(second)*time.Second), nil, nil, []forestall.RouterStatus{st})
+	}
+	if got, _ := s.Outages("shop"); len(got) != 1 || got[0].Failed != 80 || !got[0].Partial || got[0].Open {
+		t.Errorf("%+v", got)
+	}
+	if got := s.Present("shop"); got.FailedShare > 0 || !got.DownSince.IsZero() {
+		t.Errorf("they count as current: %+v", got)
+	}
+}

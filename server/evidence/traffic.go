@@ -43,6 +43,7 @@ func (s *Store) noteTraffic(node forestall.NodeID, st *forestall.RouterStatus, a
 	}
 	if !reported || at.Sub(s.node(node).routersAt) > traffic.Decay { // the counts are of an unknown or long period
 		more = traffic.Group{}
+		t.outages.AddEarlier(int(st.Unreported), at.UTC())
 		delete(t.load, node)
 	}
 	t.noteResponses(more, s.node(node).routersAt, at)

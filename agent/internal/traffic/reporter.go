@@ -27,6 +27,7 @@ type Reporter struct {
 	scannedAt time.Time
 	sent      map[forestall.GroupID]forestall.RouterStatus // what the leader holds
 	watched   map[forestall.GroupID]bool                   // checked for the next report; true if it was active
+	failures  unreported
 }
 
 type appliedRoutes struct {
@@ -48,6 +49,7 @@ func (p *Reporter) Applied(revision uint64, routes []forestall.Route) {
 func (p *Reporter) Fill(r *forestallpb.Report) {
 	// The revision is read first, so that it is never newer than the status.
 	applied, inUse := cmp.Or(p.applied.Load(), &appliedRoutes{}), p.Usage.list(r.GetSeq())
+	p.failures.begin(r.GetSeq(), p.Usage.takeAcknowledged())
 	if r.GetSeq() == 1 {
 		p.scanned, p.sent, p.watched = nil, map[forestall.GroupID]forestall.RouterStatus{}, map[forestall.GroupID]bool{}
 	}
@@ -87,7 +89,9 @@ func (p *Reporter) add(r *forestallpb.Report, st forestall.RouterStatus, applied
 		return
 	}
 	if active || p.watched[st.Group] || !reflect.DeepEqual(st, p.sent[st.Group]) {
-		r.Routers, p.sent[st.Group] = append(r.Routers, convert.RouterStatus(st)), st
+		m := convert.RouterStatus(st)
+		m.Unreported = p.failures.note(r.GetSeq(), &st)
+		r.Routers, p.sent[st.Group] = append(r.Routers, m), st
 	}
 	if delete(p.watched, st.Group); active || !current || st.Error+st.ReadError != "" || len(st.Reads) > 0 {
 		p.watched[st.Group] = active
@@ -100,6 +104,7 @@ func (p *Reporter) clear(r *forestallpb.Report, group forestall.GroupID) {
 	}
 	delete(p.sent, group)
 	delete(p.watched, group)
+	delete(p.failures.last, group)
 }
 
 // neverUsed reports whether st holds nothing that its route does not imply.

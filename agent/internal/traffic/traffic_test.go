@@ -145,3 +145,31 @@ func TestFirstClientWaitsBrieflyForAdvice(t *testing.T) {
 		}
 	})
 }
+
+func TestNewStreamRepeatsTheFailuresThatNoLeaderHasAcknowledged(t *testing.T) {
+	n := newNode(1)
+	n.Usage.Begin("g0")
+	send := func(asked, refused uint64) uint64 {
+		st := n.status["g0"]
+		st.Asked, st.Refused = st.Asked+asked, st.Refused+refused
+		n.status["g0"] = st
+		n.report()
+		return n.reported["g0"].Unreported
+	}
+	send(10, 0)
+	send(10, 1)
+	n.Usage.Acknowledged(n.seq)
+	send(1000, 1) // too few for an outage
+	if got := send(10, 10); got != 0 {
+		t.Errorf("%d in the middle of a stream", got)
+	}
+	for _, want := range []uint64{15, 20} { // the first server is no leader
+		if n.seq = 0; send(5, 5) != want {
+			t.Errorf("got %+v, want %d", n.reported["g0"], want)
+		}
+	}
+	n.Usage.Acknowledged(n.seq)
+	if n.seq = 0; send(5, 0) != 0 {
+		t.Errorf("after an acknowledgement: %+v", n.reported["g0"])
+	}
+}

@@ -26,6 +26,7 @@ type Usage struct {
 	mu     sync.Mutex // guards all below
 	used   map[forestall.GroupID]*use
 	pinned map[forestall.GroupID]bool
+	acked  uint64 // see takeAcknowledged
 }
 
 type use struct {
@@ -112,10 +113,19 @@ func (u *Usage) list(seq uint64) map[forestall.GroupID]bool {
 func (u *Usage) Acknowledged(seq uint64) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
+	u.acked = seq
 	for _, g := range u.used {
 		if g.advised != nil && g.listedIn != 0 && g.listedIn <= seq {
 			close(g.advised)
 			g.advised = nil
 		}
 	}
+}
+
+// takeAcknowledged returns the last report that was acknowledged since its previous call, or 0.
+func (u *Usage) takeAcknowledged() (seq uint64) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	seq, u.acked = u.acked, 0
+	return seq
 }

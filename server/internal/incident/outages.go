@@ -30,10 +30,14 @@ func (r *record) addOutages() {
 			span.role = opens
 			r.causes = append(r.causes, cause{o.From, fromOther + 1, "requests failed, and no instance was found to be at fault"})
 		}
-		r.add(entry{at: o.From, kind: "requests", severity: critical, text: problem.Capitalize(r.counted()) + " began to fail or wait"})
+		text := " began to fail or wait"
+		if !o.Open && o.To.Equal(o.From) {
+			text = " had failed by this time; " + r.describe(o)
+		}
+		r.add(entry{at: o.From, kind: "requests", severity: critical, text: problem.Capitalize(r.counted()) + text})
 		if o.Open {
 			span.to = time.Time{}
-		} else {
+		} else if o.To.After(o.From) {
 			r.add(entry{at: o.To, kind: "recovery", severity: info, text: "The clients were served again; " + r.describe(o)})
 		}
 		r.periods = append(r.periods, span)
@@ -49,6 +53,8 @@ func (r *record) describe(o served.Outage) string {
 	text := fmt.Sprintf("downtime: %.0f s; failed %s: %d", o.Downtime.Seconds(), r.counted(), o.Failed)
 	if o.Partial && o.Downtime == 0 && o.Failed == 0 {
 		return "downtime and failed " + r.counted() + " were not measured"
+	} else if o.Partial && o.Downtime == 0 {
+		return fmt.Sprintf("failed %s: at least %d; the downtime was not measured", r.counted(), o.Failed)
 	} else if o.Partial {
 		text += "; some counts are missing, so both may be higher"
 	}

@@ -103,6 +103,18 @@ func (o *Outages) Add(c Count, now time.Time) {
 	}
 }
 
+// AddEarlier records requests that failed at an unknown time before now, while their router reached no leader.
+func (o *Outages) AddEarlier(failed int, now time.Time) {
+	if failed == 0 {
+		return
+	}
+	if n := len(o.all); n == 0 || now.Sub(o.all[n-1].To) > outageGap && n < maxOutages {
+		o.all = append(o.all, Outage{From: now, To: now})
+	}
+	last := &o.all[len(o.all)-1]
+	last.Failed, last.Partial = last.Failed+failed, true
+}
+
 // Present is what the latest counts of a group show. Its zero value is that of a group without a recent outage.
 type Present struct {
 	Outage // the latest
