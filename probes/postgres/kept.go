@@ -10,7 +10,7 @@ import (
 )
 
 // keptFor is how long other nodes use one session for their probes of a standby, because a login costs the server
-// ten times as much as the queries. The standby's own node and all probes of a primary test a new login each time.
+// much more than the queries. The standby's own node and all probes of a primary test a new login each time.
 const keptFor = 4500 * time.Millisecond
 
 // keptSessions holds the idle sessions by address.
