@@ -110,8 +110,7 @@ func queryStatusOn(ctx context.Context, c *pgx.Conn, p resourceDir) (serverStatu
 		senderPort                     int
 		behind                         float64
 	)
-	err := c.QueryRow(ctx, statusQuery, pglogin.Repeated).Scan(&recovering, &s.version, &size, &timeline, &at, &got,
-		&s.status, &sender, &senderPort, &end, &behind, &s.idle, &s.paused, &s.archives, &accepted)
+	err := c.QueryRow(ctx, statusQuery).Scan(&recovering, &s.version, &size, &timeline, &at, &got, &s.status, &sender, &senderPort, &end, &behind, &s.idle, &s.paused, &s.archives, &accepted)
 	if err != nil {
 		return s, err
 	}
@@ -125,7 +124,7 @@ func queryStatusOn(ctx context.Context, c *pgx.Conn, p resourceDir) (serverStatu
 		var names, commit string
 		var weaker []string
 		var flushed []uint64
-		if err := c.QueryRow(ctx, syncStatusQuery, pglogin.Repeated).Scan(&s.data.Synchronous, &flushed, &names, &commit, &weaker); err != nil {
+		if err := c.QueryRow(ctx, syncStatusQuery).Scan(&s.data.Synchronous, &flushed, &names, &commit, &weaker); err != nil {
 			return s, err
 		}
 		s.data.Flushed = make(map[forestall.ResourceID]forestall.Position, len(flushed))

@@ -39,6 +39,7 @@ type Login struct {
 }
 
 // Repeated, as the first argument of a query, makes the session keep its plan. Planning the statistics views costs more than reading them.
+// A replication connection rejects it.
 const Repeated = pgx.QueryExecModeCacheStatement
 
 // ErrSecret means that the password could not be read, so no connection was attempted.
