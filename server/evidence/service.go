@@ -154,8 +154,8 @@ func (r *resource) rejectsClients(seen *scheduler.Observation) bool {
 // observeService measures r, and sets seen.Service if it has lost any service.
 func (s *Store) observeService(g *group, id forestall.ResourceID, r *resource, seen *scheduler.Observation, now time.Time) {
 	seen.DiskCrawls, r.link.onlySmall = g.diskCrawls(r, seen, now), s.dropsLargePackets(g, r, seen, now)
+	m, c, earlier := &r.service, &r.clients, r.service.Account
 	s.measure(id, r, seen, now)
-	m, c := &r.service, &r.clients
 	seen.Transfers = c.transfers(now) && c.lostAt.After(c.respondedAt)
 	seen.Rejecting, seen.LostStatements = now.Sub(c.unfamiliarAt) <= TTL, r.lostStatements(now)
 	seen.ClientsServed = len(seen.FailingFrom) > 0 || seen.Unreachable || !m.Since.IsZero()
@@ -177,6 +177,7 @@ func (s *Store) observeService(g *group, id forestall.ResourceID, r *resource, s
 		s.anyOther(g, r, func(o *resource) bool { return o.clients.endedAt.After(m.Since) && o.clients.gaveUpAt.After(m.Since) }))
 	loss.GivenUp = now.Sub(c.gaveUpAt) <= reportTimeout
 	loss.Cause, loss.Compared = s.attribute(g, id, r, seen, now)
+	m.Attribute(r.holdsData && loss.Cause == facts.ByLoad, earlier) // a service counts as overloaded until a comparison shows its fault
 
 	// The end of a stall shows in the requests only after a moment. A comparison has taken that long, and
 	// errors are no stall.

@@ -24,8 +24,8 @@ type Account struct {
 	// Outage is the time lost since the resource last served its clients, at OutageSince.
 	Outage      time.Duration
 	OutageSince time.Time
-	// Sum is the time lost in all recent outages, less what has been forgiven. One outage adds at most the
-	// tolerance, so that a resource that has recovered is not replaced afterwards.
+	// Sum is the time lost in all recent outages, less what has been forgiven. One outage adds at most a
+	// third of the limit, however slowly the clients return after it.
 	Sum time.Duration
 	// Recent is the lost share, averaged over about the tolerance.
 	Recent float64
@@ -34,7 +34,8 @@ type Account struct {
 	// Unreliable is true from when Sum reaches its limit until the incident ends.
 	Unreliable bool
 
-	at time.Time
+	at     time.Time
+	byLoad time.Duration // the part of Sum that the current overload has added
 }
 
 // Calm returns how long a resource must serve for an incident to end.
@@ -80,10 +81,21 @@ func (a *Account) Lose(share float64, d time.Duration, now time.Time) {
 		a.Since = now.Add(-d)
 	}
 	lost := scale(d, share)
-	counted := min(lost, max(0, a.Tolerance+slack-a.Outage))
+	counted := min(lost, max(0, a.limit()/3-a.Outage))
 	a.Sum = min(max(0, a.Sum+counted-scale(d-lost, forgiven)), a.limit())
 	a.Outage, a.LostAt, a.Unreliable = a.Outage+lost, now, a.Unreliable || a.Sum == a.limit()
 	a.average(share, d)
+}
+
+// Attribute records whether an overload explains the loss since an earlier state of a. That loss does not
+// count against the resource once it has another fault.
+func (a *Account) Attribute(toLoad bool, earlier Account) {
+	switch a.byLoad = min(a.byLoad, earlier.Sum); {
+	case toLoad && (a.byLoad > 0 || !earlier.Unreliable):
+		a.byLoad += max(0, a.Sum-earlier.Sum)
+	case !toLoad && a.byLoad > 0:
+		a.Sum, a.Unreliable, a.byLoad = max(0, a.Sum-a.byLoad), false, 0
+	}
 }
 
 func (a *Account) average(share float64, over time.Duration) {

@@ -22,6 +22,7 @@ func TestLostServiceAccumulatesUnlessItIsOccasional(t *testing.T) {
 	}{
 		"a flapping link":           {stalls(7, 11, 1000), 50},
 		"three stalls in a row":     {stalls(9, 14, 3), 0},
+		"three slow recoveries":     {stalls(11, 16, 3), 0},
 		"a stall each minute":       {stalls(9, 60, 1000), 0},
 		"one long outage":           {stalls(600, 3600, 1), 0},
 		"a tenth of requests fails": {func(int) float64 { return 0.1 }, 0},
