@@ -55,7 +55,9 @@ func (t *group) describeOverload(now time.Time) string {
 		return ""
 	}
 	effect := "requests queue at " + demand.Round(t.Rate()) + " per second"
-	if _, lost := t.Overload(); lost >= losingShare {
+	if lasted, lost := t.Overload(); lasted == 0 { // it may have ended, or an earlier leader has measured it
+		effect = "requests have recently queued or failed"
+	} else if lost >= losingShare {
 		effect = fmt.Sprintf("it loses %.0f %% of %s", 100*lost, demand.PerSecond(t.Rate()))
 	}
 	return fmt.Sprintf("%s with %s; %s", effect, instances(len(t.supply.routed)), cmp.Or(t.obstacle(), "Forestall adds instances, and checks whether they help"))
