@@ -16,6 +16,7 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
+	"github.com/forestall/forestall/internal/testkit/claims"
 	"github.com/forestall/forestall/internal/testkit/history"
 	"github.com/forestall/forestall/jepsen-style-tests/register"
 )
@@ -170,6 +171,11 @@ func (s *suite) runRound(ctx context.Context, n nemesis, number int) (r round, e
 			return r, ctx.Err()
 		}
 		r.addViolation("liveness: %v after the fault was removed", err)
+	}
+	if n.class()&claims.Load != 0 {
+		if err := s.world.awaitEndOfOverload(ctx); err != nil {
+			r.addViolation("statements: %v", err)
+		}
 	}
 	r.checkStatements(ctx, n, l, said)
 	l.stop()

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
 	"github.com/forestall/forestall/internal/testkit/claims"
 	"github.com/forestall/forestall/internal/testkit/history"
@@ -41,6 +42,14 @@ func (w *world) record(ctx context.Context) (said *claims.Recorder, err error) {
 		return err == nil, err
 	})
 	return said, err
+}
+
+// awaitEndOfOverload requires that the alert of an overload ends in time. It would be untrue in the next round.
+func (w *world) awaitEndOfOverload(ctx context.Context) error {
+	return local.Until(ctx, claims.ResolveWithin, "end of GroupOverloaded", func(ctx context.Context) (bool, error) {
+		r, err := w.GetStatus(ctx, &forestallpb.GetStatusRequest{})
+		return err == nil && !slices.ContainsFunc(r.GetAlertList(), func(a *forestallpb.Alert) bool { return a.GetName() == "GroupOverloaded" }), err
+	})
 }
 
 // checkStatements compares what Forestall has reported during a round with what the clients got. They must still be running.
