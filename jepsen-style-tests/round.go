@@ -177,7 +177,8 @@ func (s *suite) runRound(ctx context.Context, n nemesis, number int) (r round, e
 			r.addViolation("statements: %v", err)
 		}
 	}
-	r.checkStatements(ctx, n, l, said)
+	r.checkStatements(ctx, n, s.lastClass, l, said)
+	s.lastClass = n.class()
 	l.stop()
 	r.Ended = time.Now()
 	err = s.checkRound(ctx, n, &r, l)
