@@ -24,8 +24,7 @@ type Account struct {
 	// Outage is the time lost since the resource last served its clients, at OutageSince.
 	Outage      time.Duration
 	OutageSince time.Time
-	// Sum is the time lost in all recent outages, less what has been forgiven. One outage adds at most a
-	// third of the limit, however slowly the clients return after it.
+	// Sum is the time lost in all recent outages, less what has been forgiven. See mostPerOutage.
 	Sum time.Duration
 	// Recent is the lost share, averaged over about the tolerance.
 	Recent float64
@@ -45,6 +44,12 @@ func Calm(tolerance time.Duration) time.Duration {
 
 // limit is the Sum that three tolerated stalls in quick succession stay below.
 func (a *Account) limit() time.Duration { return a.Tolerance*5/2 + 2*slack }
+
+// mostPerOutage is a third of the limit, however slowly the clients return after an outage. Under a short
+// tolerance it is more, because members are compared only after a loss of a few seconds.
+func (a *Account) mostPerOutage() time.Duration {
+	return max(a.limit()/3, min(a.Tolerance+slack, 3*time.Second))
+}
 
 func scale(d time.Duration, by float64) time.Duration { return time.Duration(float64(d) * by) }
 
@@ -81,7 +86,7 @@ func (a *Account) Lose(share float64, d time.Duration, now time.Time) {
 		a.Since = now.Add(-d)
 	}
 	lost := scale(d, share)
-	counted := min(lost, max(0, a.limit()/3-a.Outage))
+	counted := min(lost, max(0, a.mostPerOutage()-a.Outage))
 	a.Sum = min(max(0, a.Sum+counted-scale(d-lost, forgiven)), a.limit())
 	a.Outage, a.LostAt, a.Unreliable = a.Outage+lost, now, a.Unreliable || a.Sum == a.limit()
 	a.average(share, d)

@@ -75,3 +75,10 @@ func TestCollapseAboveTheLearnedCapacityIsOverloadForALimitedTime(t *testing.T) 
 		}
 	}
 }
+
+func TestOneOutageIsEnoughToCompareMembersUnderAShortTolerance(t *testing.T) {
+	a := Account{Tolerance: 2 * time.Second}
+	if a.Lose(1, time.Minute, second(0)); a.Sum < 3*time.Second {
+		t.Errorf("it has added %s", a.Sum)
+	}
+}
