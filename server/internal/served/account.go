@@ -48,7 +48,7 @@ func (a *Account) limit() time.Duration { return a.Tolerance*5/2 + 2*slack }
 // mostPerOutage is a third of the limit, however slowly the clients return after an outage. Under a short
 // tolerance it is more, because members are compared only after a loss of a few seconds.
 func (a *Account) mostPerOutage() time.Duration {
-	return max(a.limit()/3, min(a.Tolerance+slack, 3*time.Second))
+	return max(a.limit()/3, min(a.Tolerance+slack, 5*time.Second))
 }
 
 func scale(d time.Duration, by float64) time.Duration { return time.Duration(float64(d) * by) }
