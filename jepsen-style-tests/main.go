@@ -30,7 +30,6 @@ import (
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
-	"github.com/forestall/forestall/internal/testkit/claims"
 	"github.com/forestall/forestall/internal/testkit/history"
 	"github.com/forestall/forestall/jepsen-style-tests/host"
 	"github.com/forestall/forestall/jepsen-style-tests/lan"
@@ -54,18 +53,17 @@ func main() {
 
 // suite is one run.
 type suite struct {
-	seed      uint64
-	engine    engine
-	backups   bool
-	dir       string // working directory of the cluster; removed at the end
-	out       string // directory of the report
-	world     *world
-	apis      []api // a client for all servers, followed by one for each server
-	rounds    []round
-	lastClass claims.Fault // of the previous round's fault
-	timeline  timeline
-	watchers  *watchers
-	shop      struct {
+	seed     uint64
+	engine   engine
+	backups  bool
+	dir      string // working directory of the cluster; removed at the end
+	out      string // directory of the report
+	world    *world
+	apis     []api // a client for all servers, followed by one for each server
+	rounds   []round
+	timeline timeline
+	watchers *watchers
+	shop     struct {
 		tally
 		began   time.Time
 		seconds []history.Write // request outcomes, timed from began

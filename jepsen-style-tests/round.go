@@ -177,8 +177,7 @@ func (s *suite) runRound(ctx context.Context, n nemesis, number int) (r round, e
 			r.addViolation("statements: %v", err)
 		}
 	}
-	r.checkStatements(ctx, n, s.lastClass, l, said)
-	s.lastClass = n.class()
+	r.checkStatements(ctx, n, l, said)
 	l.stop()
 	r.Ended = time.Now()
 	err = s.checkRound(ctx, n, &r, l)

@@ -53,7 +53,7 @@ func (w *world) awaitEndOfOverload(ctx context.Context) error {
 }
 
 // checkStatements compares what Forestall has reported during a round with what the clients got. They must still be running.
-func (r *round) checkStatements(ctx context.Context, n nemesis, earlier claims.Fault, l load, said *claims.Recorder) {
+func (r *round) checkStatements(ctx context.Context, n nemesis, l load, said *claims.Recorder) {
 	check := func(group string, tolerance time.Duration, began time.Time, writes func() []history.Write) {
 		var run claims.Run
 		if err := local.Until(ctx, limit, "a leader", func(ctx context.Context) (_ bool, err error) {
@@ -62,7 +62,7 @@ func (r *round) checkStatements(ctx context.Context, n nemesis, earlier claims.F
 		}); err != nil {
 			r.addViolation("statements: %v", err)
 		}
-		run.Injected, run.Earlier = n.class(), earlier
+		run.Injected = n.class()
 		run.Started = slices.DeleteFunc(run.Started, func(op forestall.Operation) bool { return op.RequestedBy != "planner" })
 		for _, w := range writes() {
 			if w.Outcome == history.OK {

@@ -4,7 +4,6 @@ package claims
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -37,7 +36,6 @@ type Statement struct {
 // Run is the record of one group during a test.
 type Run struct {
 	Injected Fault
-	Earlier  Fault       // that of a test that has just ended on the same group
 	Said     []Statement // about one a second
 	Started  []forestall.Operation
 	// Responses has the time of each response that a router would count as served, in order. Incidents and Notices are the group's afterwards.
@@ -170,23 +168,16 @@ var causes = map[string]Fault{
 
 // namedCause returns a claim of s about a cause that was not injected.
 func (r Run) namedCause(s Statement) (claim string, found bool) {
-	injected := map[string]Fault{}
-	for _, name := range s.Critical {
-		injected[name] = r.Injected
-	}
+	texts := slices.Clone(s.Critical)
 	for _, p := range s.Diagnosis.GetProblems() {
 		past := p.GetKind() == "keeps-failing" || p.GetKind() == "repaired"
-		switch earlier := p.GetSince().AsTime().Before(r.Said[0].At); {
-		case earlier && past: // an earlier run had other faults
-		case earlier && s.At.Sub(r.Said[0].At) <= AlertWithin:
-			injected[p.GetHeadline()] = r.Injected | r.Earlier
-		default:
-			injected[p.GetHeadline()] = r.Injected
+		if !past || !p.GetSince().AsTime().Before(r.Said[0].At) { // an earlier run had other faults
+			texts = append(texts, p.GetHeadline())
 		}
 	}
-	for _, text := range slices.Sorted(maps.Keys(injected)) {
+	for _, text := range texts {
 		for words, truth := range causes {
-			if strings.Contains(text, words) && injected[text]&truth == 0 {
+			if strings.Contains(text, words) && r.Injected&truth == 0 {
 				return text, true
 			}
 		}
