@@ -45,8 +45,8 @@ func Calm(tolerance time.Duration) time.Duration {
 // limit is the Sum that three tolerated stalls in quick succession stay below.
 func (a *Account) limit() time.Duration { return a.Tolerance*5/2 + 2*slack }
 
-// mostPerOutage is a third of the limit, however slowly the clients return after an outage. Under a short
-// tolerance it is more, because members are compared only after a loss of a few seconds.
+// mostPerOutage returns how much one outage can add to Sum: a third of the limit, so that three stalls stay below it.
+// Under a short tolerance it is more, because evidence looks for a shared cause only once Sum has reached 3 s.
 func (a *Account) mostPerOutage() time.Duration {
 	return max(a.limit()/3, min(a.Tolerance+slack, 5*time.Second))
 }
