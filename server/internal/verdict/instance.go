@@ -37,6 +37,9 @@ func observedTrouble(r *forestall.Resource, seen *facts.Observation, now time.Ti
 		if is.Down() { // it worked locally until a moment ago
 			return seen.ClientsServed, facts.FailureOf(r, seen, now)
 		}
+		if is.Reach != facts.Isolated && seen.Failure.TimedOut() { // other nodes connect, so it may only be slow
+			return seen.ClientsServed, as(problem.ProbeFails)
+		}
 		return seen.ClientsServed, as(problem.Isolated)
 	case r.Health == forestall.HealthFailed:
 		return seen.ClientsServed && !is.Losing && is.Runs() && !is.Down() && !is.Failing(), facts.FailureOf(r, seen, now)

@@ -41,3 +41,17 @@ func TestOnlyAnInstanceWithAnAgentIsSaidToWorkOnItsOwnHost(t *testing.T) {
 		}
 	}
 }
+
+func TestSlowInstanceThatOthersConnectToIsNotCalledUnreachable(t *testing.T) {
+	now := time.Unix(1e9, 0)
+	for failure, unreachable := range map[forestall.ProbeFailure]bool{
+		forestall.ProbeNoResponse: false, forestall.ProbeNoSession: false, forestall.ProbeNoConnection: true,
+	} {
+		seen := &facts.Observation{At: now, PassingFrom: []forestall.NodeID{"n1"}, FailingFrom: []forestall.NodeID{"n2"}}
+		seen.Unreachable, seen.Failure = true, failure
+		ok, why := serves(&forestall.Resource{Role: forestall.RoleWriter, Node: "n1"}, seen, now)
+		if ok || strings.Contains(why.Predicate(), "unreachable") != unreachable || why.OfHost() != unreachable {
+			t.Errorf("%s: serves: %t; it %s", failure, ok, why.Predicate())
+		}
+	}
+}
