@@ -143,6 +143,7 @@ func (s *suite) runRound(ctx context.Context, n nemesis, number int) (r round, e
 	if err := sleep(ctx, warmUp); err != nil {
 		return r, err
 	}
+	r.awaitNoCause(ctx, s.world) // the previous round's would be wrong for this one
 	said, err := s.world.record(ctx)
 	if err != nil {
 		return r, err
@@ -173,9 +174,7 @@ func (s *suite) runRound(ctx context.Context, n nemesis, number int) (r round, e
 		r.addViolation("liveness: %v after the fault was removed", err)
 	}
 	if n.class()&claims.Load != 0 {
-		if err := s.world.awaitEndOfOverload(ctx); err != nil {
-			r.addViolation("statements: %v", err)
-		}
+		r.awaitNoCause(ctx, s.world)
 	}
 	r.checkStatements(ctx, n, l, said)
 	l.stop()

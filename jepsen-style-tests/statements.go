@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/api/forestall"
-	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
 	"github.com/forestall/forestall/internal/testkit/claims"
 	"github.com/forestall/forestall/internal/testkit/history"
@@ -31,25 +30,32 @@ func (n nemesis) class() (all claims.Fault) {
 	return all
 }
 
-// record starts to read what Forestall reports about the permanent groups.
-func (w *world) record(ctx context.Context) (said *claims.Recorder, err error) {
+// permanentGroups returns the groups that exist in every round.
+func (w *world) permanentGroups() []string {
 	groups := []string{shop}
 	for _, db := range w.databases {
 		groups = append(groups, db.id)
 	}
+	return groups
+}
+
+// record starts to read what Forestall reports about the permanent groups.
+func (w *world) record(ctx context.Context) (said *claims.Recorder, err error) {
 	err = local.Until(ctx, limit, "a leader", func(context.Context) (_ bool, err error) {
-		said, err = claims.Record(ctx, w.Client, groups...)
+		said, err = claims.Record(ctx, w.Client, w.permanentGroups()...)
 		return err == nil, err
 	})
 	return said, err
 }
 
-// awaitEndOfOverload requires that the alert of an overload ends in time. It would be untrue in the next round.
-func (w *world) awaitEndOfOverload(ctx context.Context) error {
-	return local.Until(ctx, claims.ResolveWithin, "end of GroupOverloaded", func(ctx context.Context) (bool, error) {
-		r, err := w.GetStatus(ctx, &forestallpb.GetStatusRequest{})
-		return err == nil && !slices.ContainsFunc(r.GetAlertList(), func(a *forestallpb.Alert) bool { return a.GetName() == "GroupOverloaded" }), err
-	})
+// awaitNoCause requires that Forestall stops naming the cause of a fault in time after its end.
+func (r *round) awaitNoCause(ctx context.Context, w *world) {
+	if err := local.Until(ctx, claims.ResolveWithin, "end of the named cause", func(ctx context.Context) (bool, error) {
+		err := claims.NamesNoCause(ctx, w.Client, w.permanentGroups()...)
+		return err == nil, err
+	}); err != nil {
+		r.addViolation("statements: %v", err)
+	}
 }
 
 // checkStatements compares what Forestall has reported during a round with what the clients got. They must still be running.

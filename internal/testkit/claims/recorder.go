@@ -48,6 +48,21 @@ func Record(ctx context.Context, api *client.Client, groups ...string) (*Recorde
 	return r, nil
 }
 
+// NamesNoCause returns an error if the API names a cause of trouble in one of the groups now, or does not respond.
+func NamesNoCause(ctx context.Context, api *client.Client, groups ...string) error {
+	r := &Recorder{api: api, said: map[string][]Statement{}}
+	r.read(ctx, groups)
+	for id, said := range r.said {
+		if said[0].State == "" {
+			return fmt.Errorf("no status of %s", id)
+		}
+		if claim, found := (Run{Said: said}).namedCause(said[0]); found {
+			return fmt.Errorf("%s: %s", id, claim)
+		}
+	}
+	return nil
+}
+
 // read adds a statement to each group. It is empty if the servers did not respond in time, because they have then claimed nothing.
 func (r *Recorder) read(ctx context.Context, groups []string) {
 	ctx, cancel := context.WithTimeout(ctx, readEvery)
