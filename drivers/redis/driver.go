@@ -615,18 +615,28 @@ func (d *Driver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Observ
 		d.servers.Observe(ctx, instance(ref, p, r), &o)
 		return o, nil
 	}
+	if server, ok := p.server(); ok && server.Stopped() { // if it resumed during the query, it would seem busy
+		o.Running, o.ReadyWhy = "unknown", suspended
+	} else {
+		d.observeRunning(ctx, ref, p, r, &o)
+	}
+	d.servers.Observe(ctx, instance(ref, p, r), &o)
+	return o, nil
+}
+
+func (d *Driver) observeRunning(ctx context.Context, ref drivers.Ref, p resourceDir, r record, o *forestall.Observed) {
 	began := time.Now()
-	d.checkReadiness(ctx, ref, p, r, &o)
+	d.checkReadiness(ctx, ref, p, r, o)
 	if r.Writer && time.Since(began) > slowStatus {
 		o.Commits = o.Commits || d.commits(ctx, ref, p)
+	} else { // its result would be outdated by the next slow check
+		d.testWrites.Delete(p.String())
 	}
 	if o.Data != nil || o.Commits {
 		d.stalls.Delete(p.String())
 	} else if why := d.halted(p); why != "" {
 		o.Running, o.ReadyWhy = "unknown", why
 	}
-	d.servers.Observe(ctx, instance(ref, p, r), &o)
-	return o, nil
 }
 
 // queryStatus returns the state and link of the server in p. A primary must accept a new connection, as for its clients.

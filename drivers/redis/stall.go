@@ -10,6 +10,8 @@ import (
 // as hung. A slow disk can delay a single write for several seconds.
 const stalledAfter = 15 * time.Second
 
+const suspended = "the server is suspended"
+
 // stall tracks how long an unresponsive server has been in uninterruptible sleep. This
 // distinguishes hung storage from a slow command, which uses CPU time.
 type stall struct {
@@ -36,7 +38,7 @@ func (s stall) hung(now time.Time) bool { return !s.since.IsZero() && now.Sub(s.
 func (d *Driver) halted(p resourceDir) string {
 	server, ok := p.server()
 	if ok && server.Stopped() {
-		return "the server is suspended"
+		return suspended
 	}
 	stored, _ := d.stalls.Load(p.String())
 	s, _ := stored.(stall)
