@@ -133,11 +133,11 @@ func (s *Store) TakeLoad(g forestall.GroupID, active []forestall.ResourceID, now
 			i.OfCores, i.Timed, i.Concurrency = min(1, i.OfCores), 0, 0
 		}
 		sample.Faulty = sample.Faulty || !r.service.dueSince.IsZero() || r.observed.Running == "no" || s.node(r.owner).notReporting(now)
-		// Requests that wait for the network or for a synchronous standby are no sign of an overload, and neither is their backlog.
+		// Requests that wait for the network or for a stalled database are no sign of an overload, and neither is their backlog.
 		if id == s.groups[g].primary && s.commitsWait(s.groups[g], now) {
-			r.service.commitsWaitedAt = now
+			r.service.stalledAt = now
 		}
-		waits := now.Sub(latest(r.service.linkAt, r.service.commitsWaitedAt)) <= TTL
+		waits := now.Sub(latest(r.service.linkAt, r.service.stalledAt)) <= TTL
 		if sample.Uneven = sample.Uneven || r.diverted || waits; waits {
 			sample.Elsewhere += i.Asked
 		} else if !r.diverted || i.Asked > 0 {

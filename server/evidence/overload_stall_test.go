@@ -43,3 +43,25 @@ func TestDatabaseSurvivesAStallAfterAnOverload(t *testing.T) {
 		t.Errorf("during the stall: %+v", loss)
 	}
 }
+
+func TestRequestsThatWaitForAStalledDatabaseAreNoQueue(t *testing.T) {
+	p := newAsyncPair(t)
+	p.grace = 10 * time.Second
+	counted := func(seconds int, failure forestall.ProbeFailure) bool {
+		for range seconds {
+			now := at(p.second + 1)
+			e := forestall.Evidence{Resource: "shop-1", Signal: "probe.write", PassedBefore: true, At: now, TTL: forestall.Duration(TTL)}
+			if failure != "" {
+				e.Value, e.Failure, p.written = 1, failure, p.written-100
+			}
+			p.leader.Report("east-1", now, []forestall.Evidence{e}, nil, nil)
+			p.run(1, 0).leader.observeAndView(p, at(p.second))
+		}
+		sample, _ := p.leader.TakeLoad("shop", []forestall.ResourceID{"shop-1"}, at(p.second))
+		return len(sample.Instances) > 0
+	}
+	before, during := counted(20, ""), counted(7, forestall.ProbeNoResponse)
+	if backlog, after := counted(3, ""), counted(10, ""); !before || during || backlog || !after {
+		t.Errorf("counted before the stall: %t, during it: %t, with its backlog: %t, after it: %t", before, during, backlog, after)
+	}
+}

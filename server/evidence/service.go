@@ -28,7 +28,7 @@ type measurement struct {
 	// When the probes last showed a loss, and one that the host's link explains.
 	probedAt, linkAt time.Time
 	droppedAt        time.Time // that link last lost packets, connections or reports; late responses may have another cause
-	commitsWaitedAt  time.Time // for a synchronous standby
+	stalledAt        time.Time // a database last completed nothing, or waited for a synchronous standby
 	busyAt           time.Time // a probe last found a database busy, as when it has no free connection
 	blockedAt        time.Time // see blockedByClient and poolWaits
 	blockedBy        facts.Culprit
@@ -64,6 +64,9 @@ func (s *Store) measure(id forestall.ResourceID, r *resource, seen *scheduler.Ob
 	}
 	if silent || r.rejectsClients(seen) || seen.DiskCrawls {
 		lost, link = 1, s.node(r.owner).notReporting(now)
+	}
+	if silent && r.holdsData {
+		m.stalledAt = now
 	}
 	reconnected := r.stamped.seen.Isolated && r.unreachableSince.IsZero() // the leader or a client may get through before the probes do
 	resumed := m.cutOff && (lost < 1 || reconnected || now.Sub(r.allFailedAt) <= reportInterval) && len(seen.PassingFrom) > 0
