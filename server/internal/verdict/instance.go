@@ -37,7 +37,7 @@ func observedTrouble(r *forestall.Resource, seen *facts.Observation, now time.Ti
 		if is.Down() { // it worked locally until a moment ago
 			return seen.ClientsServed, facts.FailureOf(r, seen, now)
 		}
-		if is.Reach != facts.Isolated && seen.Failure.TimedOut() { // other nodes connect, so it may only be slow
+		if is.Reach != facts.Isolated && seen.Failure.TimedOut() && seen.JustRecovered { // its own probe was only the first to pass again
 			return seen.ClientsServed, as(problem.ProbeFails)
 		}
 		return seen.ClientsServed, as(problem.Isolated)

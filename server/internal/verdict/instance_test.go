@@ -44,14 +44,20 @@ func TestOnlyAnInstanceWithAnAgentIsSaidToWorkOnItsOwnHost(t *testing.T) {
 
 func TestSlowInstanceThatOthersConnectToIsNotCalledUnreachable(t *testing.T) {
 	now := time.Unix(1e9, 0)
-	for failure, unreachable := range map[forestall.ProbeFailure]bool{
-		forestall.ProbeNoResponse: false, forestall.ProbeNoSession: false, forestall.ProbeNoConnection: true,
+	for _, c := range []struct {
+		failure                    forestall.ProbeFailure
+		failedLocally, unreachable bool
+	}{
+		{forestall.ProbeNoResponse, true, false},
+		{forestall.ProbeNoSession, true, false},
+		{forestall.ProbeNoConnection, true, true},
+		{forestall.ProbeNoResponse, false, true}, // as behind a link that drops large packets
 	} {
 		seen := &facts.Observation{At: now, PassingFrom: []forestall.NodeID{"n1"}, FailingFrom: []forestall.NodeID{"n2"}}
-		seen.Unreachable, seen.Failure = true, failure
+		seen.Unreachable, seen.Failure, seen.JustRecovered = true, c.failure, c.failedLocally
 		ok, why := serves(&forestall.Resource{Role: forestall.RoleWriter, Node: "n1"}, seen, now)
-		if ok || strings.Contains(why.Predicate(), "unreachable") != unreachable || why.OfHost() != unreachable {
-			t.Errorf("%s: serves: %t; it %s", failure, ok, why.Predicate())
+		if ok || strings.Contains(why.Predicate(), "unreachable") != c.unreachable || why.OfHost() != c.unreachable {
+			t.Errorf("%+v: serves: %t; it %s", c, ok, why.Predicate())
 		}
 	}
 }
