@@ -50,6 +50,7 @@ func (s *Server) manageDatacenter(ctx context.Context, term uint64) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return s.federation.Lead(ctx) })
 	g.Go(func() error { return s.members.AdmitServers(ctx) })
+	g.Go(func() error { s.members.InviteServers(ctx); return nil })
 	g.Go(func() error { s.gate.InviteAgents(ctx, s.gossip); return nil })
 	g.Go(func() error { s.gate.StoreLabels(ctx); return nil })
 	g.Go(func() error { s.gate.StoreGenerations(ctx); return nil })

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strconv"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -25,6 +26,12 @@ func (n *Node) SetVoter(ctx context.Context, s Server, voter bool) error {
 func (n *Node) CaughtUp(id forestall.ServerID) bool {
 	c, ok := n.trans.contact(raft.ServerID(id))
 	return id == n.cfg.ID || ok && c.lastIndex > 0 && c.lastIndex+maxTrailing >= n.raft.LastIndex()
+}
+
+// Responds reports whether another member has responded to this leader within the given time.
+func (n *Node) Responds(id forestall.ServerID, within time.Duration) bool {
+	c, ok := n.trans.contact(raft.ServerID(id))
+	return ok && time.Since(c.at) < within
 }
 
 // LastEntry returns the term and index by which Raft compares two servers' logs.

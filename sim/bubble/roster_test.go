@@ -136,6 +136,9 @@ func TestServerWithoutItsStateRejoinsUnderANewID(t *testing.T) {
 				s.Crash(true)
 				s.wipe()
 				s.Start()
+				c.Until(20*time.Second, "the new ID", func() bool {
+					return slices.ContainsFunc(members(c), func(m string) bool { return strings.HasPrefix(m, "s1.2") })
+				})
 				c.awaitMembers("s1.2*", "s2*", "s3*")
 				c.Until(10*time.Second, "all servers to have the same state", c.Agreed)
 			})

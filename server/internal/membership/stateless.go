@@ -12,6 +12,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/server/consensus"
+	"github.com/forestall/forestall/server/internal/peers"
 )
 
 // A server without Raft state is new, or has lost its data directory. In the second case it has
@@ -19,7 +20,7 @@ import (
 // the cluster knows which applies, so the server accepts no Raft connection until a leader's
 // roster shows that it is new.
 
-const askEvery = 250 * time.Millisecond
+const askEvery, inviteEvery = 250 * time.Millisecond, 10 * time.Second
 
 // errUnconfirmed rejects the Raft connections of a server without state.
 var errUnconfirmed = errors.New("this server has no Raft state, and no leader has confirmed that it is new")
@@ -48,6 +49,18 @@ func (ms *Members) ConfirmNew(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// InviteServers shares the member list with the servers that are alive in gossip, but silent in Raft, until ctx ends. One
+// without state or a join list may know no server to ask, and still responds to the pings of gossip.
+func (ms *Members) InviteServers(ctx context.Context) {
+	for backoff.Sleep(ctx, inviteEvery) {
+		for _, s := range AliveServers(ms.Gossip) {
+			if m, _ := ms.Gossip.Member(peers.ServerName(s.ID)); s.ID != ms.ID && ms.isMember(s.ID) && !ms.Raft.Responds(s.ID, inviteEvery/2) {
+				ms.Gossip.Contact(m.Address)
+			}
+		}
+	}
 }
 
 // askRoster looks this server up at the first server that has a leader. problem is why it must wait.
