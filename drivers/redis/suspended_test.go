@@ -7,6 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/internal/testkit/conformance"
 )
 
 // pause keeps the server from responding for longer than one status check.
@@ -26,9 +27,10 @@ func TestServerThatResumesDuringACheckIsNotReportedAsBusy(t *testing.T) {
 	if err := server.Signal(unix.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
-	for now := server; !now.Stopped(); time.Sleep(time.Millisecond) {
-		now, _ = dirOf(writer.Dir).server()
-	}
+	conformance.Until(t, "the server is suspended", func() bool {
+		now, _ := dirOf(writer.Dir).server()
+		return now.Stopped()
+	})
 	time.AfterFunc(queryTimeout*3/4, func() { _ = server.Signal(unix.SIGCONT) })
 	if o := b.Observe(t, writer); o.Running == "yes" && !o.Ready {
 		t.Errorf("%+v", o)
