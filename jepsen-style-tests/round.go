@@ -143,7 +143,7 @@ func (s *suite) runRound(ctx context.Context, n nemesis, number int) (r round, e
 	if err := sleep(ctx, warmUp); err != nil {
 		return r, err
 	}
-	r.awaitNoCause(ctx, s.world) // the previous round's would be wrong for this one
+	r.awaitNoCause(ctx, s.world) // the previous round's cause would count as wrong in this round
 	said, err := s.world.record(ctx)
 	if err != nil {
 		return r, err

@@ -629,7 +629,7 @@ func (d *Driver) observeRunning(ctx context.Context, ref drivers.Ref, p resource
 	d.checkReadiness(ctx, ref, p, r, o)
 	if r.Writer && time.Since(began) > slowStatus {
 		o.Commits = o.Commits || d.commits(ctx, ref, p)
-	} else { // its result would be outdated by the next slow check
+	} else { // a test write of this stall must not count in the next one
 		d.testWrites.Delete(p.String())
 	}
 	if o.Data != nil || o.Commits {
