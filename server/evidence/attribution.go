@@ -25,7 +25,8 @@ const (
 // trial diverts the requests of an instance to other members, for comparison.
 type trial struct {
 	began, ended time.Time
-	done, lost   int // the totals of the other members when it began
+	tried        []*resource // the members that are diverted together
+	done, lost   int         // the totals of the other members when it began
 	passed       bool
 	futileAt     time.Time // the other members were last losing most of the diverted requests
 }
@@ -105,21 +106,20 @@ func (s *Store) moveHelps(g *group, r *resource, cause facts.Culprit, now time.T
 // there, and r still loses them afterwards, or its clients stay there, as a connection pool does.
 func (s *Store) compare(g *group, r *resource, now time.Time) bool {
 	m, t := &r.service, &r.service.trial
-	var done, lost int
-	var servedAt time.Time
-	for _, id := range g.members {
-		if other := s.resources[id]; other != nil && other != r {
-			done, lost, servedAt = done+other.clients.done, lost+other.clients.lost, latest(servedAt, other.clients.respondedAt)
-		}
-	}
-	expected := float64(done-t.done+lost-t.lost) * max(m.Recent, r.clients.requests.Lost())
+	tested := !t.diverts() && (r.clients.respondedAt.After(t.ended) || now.Sub(t.ended) > TTL) // a diverted instance can lose nothing
 	switch {
 	case !m.dueSince.IsZero():
-	case !r.comparable, m.Outage == 0 && now.Sub(m.LostAt) > TTL && !t.diverts(), !t.ended.IsZero() && now.Sub(t.ended) > dropAfter:
+	case !r.comparable, m.Outage == 0 && now.Sub(m.LostAt) > TTL && tested, !t.ended.IsZero() && now.Sub(t.ended) > dropAfter:
 		*t = trial{}
 	case t.began.IsZero() && m.Sum >= trialAfter && now.Sub(r.clients.lostAt) <= reportTimeout && s.covered(g, r):
-		*t = trial{began: now, done: done, lost: lost}
-	case t.diverts() && (now.Sub(t.began) >= trialFor && expected >= trialLosses || now.Sub(t.began) >= dropAfter):
+		s.beginTrial(g, r, now)
+	}
+	if t.began.IsZero() {
+		return false
+	}
+	done, lost, servedAt := s.totalsWithout(g, t.tried)
+	expected := float64(done-t.done+lost-t.lost) * max(m.Recent, r.clients.requests.Lost())
+	if m.dueSince.IsZero() && t.diverts() && (now.Sub(t.began) >= trialFor && expected >= trialLosses || now.Sub(t.began) >= dropAfter) {
 		t.ended, t.passed = now, true
 	}
 	if t.diverts() && lost-t.lost > done-t.done {
@@ -133,6 +133,33 @@ func (s *Store) compare(g *group, r *resource, now time.Time) bool {
 	}
 	clientsStay := servedAt.Sub(t.ended) > TTL && latest(r.clients.respondedAt, m.probedAt).Before(t.began)
 	return t.passed && (clientsStay || r.clients.lostAt.Sub(t.ended) > reportInterval*3/2)
+}
+
+// beginTrial diverts r. A member that is already diverted has been compared with r, which proves nothing. Its trial
+// therefore begins again, if a third member can take the requests of both.
+func (s *Store) beginTrial(g *group, r *resource, now time.Time) {
+	tried := []*resource{r}
+	if s.anyOther(g, r, func(other *resource) bool { return other.takesRequests() && !other.service.trial.diverts() }) {
+		for _, id := range g.members {
+			if other := s.resources[id]; other != nil && other.service.trial.diverts() {
+				tried = append(tried, other)
+			}
+		}
+	}
+	done, lost, _ := s.totalsWithout(g, tried)
+	for _, each := range tried {
+		each.service.trial = trial{began: now, tried: tried, done: done, lost: lost, futileAt: each.service.trial.futileAt}
+	}
+}
+
+// totalsWithout returns the requests that the other members have completed and lost, and when one last responded.
+func (s *Store) totalsWithout(g *group, tried []*resource) (done, lost int, servedAt time.Time) {
+	for _, id := range g.members {
+		if other := s.resources[id]; other != nil && !slices.Contains(tried, other) {
+			done, lost, servedAt = done+other.clients.done, lost+other.clients.lost, latest(servedAt, other.clients.respondedAt)
+		}
+	}
+	return done, lost, servedAt
 }
 
 type period struct{ from, to time.Time }

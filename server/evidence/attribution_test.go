@@ -45,6 +45,55 @@ func TestFailedComparisonIsRemembered(t *testing.T) {
 	})
 }
 
+func TestTwoHungInstancesAreComparedWithTheStandby(t *testing.T) {
+	for later := range 4 { // the seconds by which the second instance's loss is confirmed later
+		s, g := newStore(t), &group{members: []forestall.ResourceID{"a", "b", "standby"}}
+		hung := []*resource{{address: "a"}, {address: "b"}}
+		standby := &resource{works: true, reach: reach{standsIn: true}}
+		s.resources["a"], s.resources["b"], s.resources["standby"] = hung[0], hung[1], standby
+		var waiting [2]int // a request is overdue a second after it was sent
+		var compared [2]bool
+		for i := range 20 {
+			now, diverted := at(i), true
+			for n, r := range hung {
+				r.works, r.comparable, r.service.Recent, r.service.Outage = true, true, 1, time.Second
+				if r.clients.lost += waiting[n]; waiting[n] > 0 {
+					r.clients.lostAt = now
+				}
+				if i >= 1+n*later {
+					r.service.Sum = trialAfter
+				}
+				compared[n] = s.compare(g, r, now) || compared[n]
+			}
+			for n, r := range hung {
+				if waiting[n] = 0; !r.service.trial.diverts() {
+					waiting[n], diverted = 1, false
+				}
+			}
+			if diverted {
+				standby.clients.done++
+			}
+		}
+		if !compared[0] || !compared[1] {
+			t.Errorf("%d s apart: the comparison shows the fault of each instance: %v", later, compared)
+		}
+	}
+}
+
+func TestComparisonWaitsForTheNextRequest(t *testing.T) {
+	for responds, want := range map[bool]bool{false: true, true: false} {
+		s, r := newStore(t), &resource{reach: reach{comparable: true}}
+		r.service.LostAt, r.service.trial = at(0), trial{began: at(0), ended: at(10), passed: true, done: -trialLosses}
+		if r.service.Recent = 1; responds {
+			r.clients.respondedAt = at(11)
+		}
+		s.compare(&group{}, r, at(12))
+		if r.clients.lostAt = at(13); s.compare(&group{}, r, at(13)) != want {
+			t.Errorf("the instance has responded since the trial: %t; its next loss confirms the trial: %t", responds, !want)
+		}
+	}
+}
+
 func TestFewAbandonedLongPollsAreNoOutage(t *testing.T) {
 	r := &resource{}
 	e := forestall.EndpointStatus{Served: 50}

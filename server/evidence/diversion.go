@@ -87,8 +87,10 @@ func (s *Store) observeDiversion(r *resource, seen *scheduler.Observation, now t
 
 // covered reports whether routers can send the new requests of r to another member.
 func (s *Store) covered(g *group, r *resource) bool {
-	return s.anyOther(g, r, func(other *resource) bool { return other.works && (other.address != "" || other.standsIn) })
+	return s.anyOther(g, r, (*resource).takesRequests)
 }
+
+func (r *resource) takesRequests() bool { return r.works && (r.address != "" || r.standsIn) }
 
 // mayStandIn reports whether the standby m may take requests without a failover. It must need no
 // activation and run the active instances' release, and a failover to it must be automatic.
