@@ -215,7 +215,7 @@ func (r run) running() Step {
 			return wait("%s was promoted with break-glass after this operation began, so an operator must decide which writes to keep; run forestall group failover %[3]s --to %[1]s --accept-data-loss, forestall operation cancel %[2]s, or, past the point of no return, forestall group release %[3]s --as-is", m.ID, r.op.ID, r.op.Group)
 		}
 	}
-	h, effect, held := r.hold()
+	h, effect, held := Hold(r.s, r.op, r.now)
 	if held && effect.RunningUndone && !r.onlyDestinationWorks() && !Reverting(r.op) {
 		return r.abort("%s", describeHold(h))
 	}
@@ -239,15 +239,15 @@ func describeHold(h forestall.Hold) string {
 	return strings.TrimSpace(fmt.Sprintf("%s of %s %s", h.Mode, h.Scope, h.Name)) + " by " + h.Actor + ": " + h.Reason
 }
 
-// hold returns the pause, maintenance or kill switch that blocks the next step, preferring one
+// Hold returns the pause, maintenance or kill switch that blocks the next step of op, preferring one
 // that forces a rollback.
-func (r run) hold() (h forestall.Hold, effect fsm.ModeEffect, held bool) {
-	if r.op.RequestedBy != fsm.ActorPlanner || r.op.NoReturn {
+func Hold(s fsm.State, op forestall.Operation, now time.Time) (h forestall.Hold, effect fsm.ModeEffect, held bool) {
+	if op.RequestedBy != fsm.ActorPlanner || op.NoReturn {
 		return h, effect, false
 	}
 	for _, e := range fsm.Modes() {
-		for _, res := range []forestall.ResourceID{r.op.Source, r.op.Destination} {
-			if found, ok := r.s.HoldAt(r.now, e.Mode, r.op.Group, res); ok && e.RunningWait && (!held || e.RunningUndone) {
+		for _, res := range []forestall.ResourceID{op.Source, op.Destination} {
+			if found, ok := s.HoldAt(now, e.Mode, op.Group, res); ok && e.RunningWait && (!held || e.RunningUndone) {
 				h, effect, held = found, e, true
 			}
 		}

@@ -150,7 +150,7 @@ func (r run) sourceNotReady() string {
 // continueAsFailover escalates a move that cannot be rolled back, because the source has
 // failed and the destination serves.
 func (r run) continueAsFailover() Step {
-	if h, _, held := r.hold(); held {
+	if h, _, held := Hold(r.s, r.op, r.now); held {
 		return wait("%s: not rolled back, because %s has failed and %s is serving", describeHold(h), r.src.ID, r.dst.ID)
 	}
 	return r.escalate()

@@ -126,6 +126,12 @@ func TestUnrelatedOperationDoesNotHideFailedRequests(t *testing.T) {
 	want(t, in, g, `^critical\n[^\n]*\nfailed-requests: .* -> forestall logs shop$`)
 }
 
+func TestOperationThatWaitsForAPauseNamesIt(t *testing.T) {
+	pause := forestall.Hold{Mode: forestall.Pause, Scope: forestall.ScopeGroup, Name: "shop", Reason: "audit", Actor: "operator"}
+	in, g := shop(t, statetest.AddingStandby(), fsm.SetHold{Hold: pause})
+	want(t, in, g, `\nend the pause, so that Forestall can act -> forestall pause off group shop$`)
+}
+
 func TestFailedRequestsDoNotHideTheStepForALimit(t *testing.T) {
 	in, g := shop(t)
 	fail(&in, 100, 8)

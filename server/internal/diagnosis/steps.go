@@ -10,6 +10,7 @@ import (
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/problem"
+	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/verdict"
 	"github.com/forestall/forestall/server/operation"
 	"github.com/forestall/forestall/server/scheduler"
@@ -48,7 +49,9 @@ func (k *group) nextSteps() []*step {
 	case k.failure != nil:
 		all = k.afterFailedStart()
 	case k.op.ID != "" && k.op.Kind != forestall.Drill && k.op.Kind != forestall.Rollout && !k.predatesFault():
-		if k.Now.Sub(operation.StepStart(k.op)) > k.Spec.Tolerance()+slowStep && k.Down() {
+		if h, _, held := operation.Hold(k.State, k.op, k.Now); held && !fsm.Migrating(k.op) {
+			all = append(all, endHold(h))
+		} else if k.Now.Sub(operation.StepStart(k.op)) > k.Spec.Tolerance()+slowStep && k.Down() {
 			if k.op.Kind == forestall.Restart && k.op.Step == operation.StepVerify { // it has not helped, and a failover need not wait for it
 				all = slices.DeleteFunc(k.repairs(), func(s *step) bool { return s.GetAction() != string(forestall.Failover) })
 			}
