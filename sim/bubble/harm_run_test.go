@@ -89,6 +89,11 @@ func startIncident(t *testing.T, in incident, autonomy forestall.Autonomy) *inci
 		}
 	}
 	r.pass(3 * time.Second)
+	for deadline := time.Now().Add(restoreBound); slices.ContainsFunc(in.groups, r.adopting); r.pass(100 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatal("not all listed endpoints have been adopted")
+		}
+	}
 	for _, g := range in.groups {
 		if manual := autonomy == forestall.Auto && slices.Contains(in.groups[0].DependsOn, g.ID); manual || autonomy != forestall.Auto {
 			if g.Policy.Autonomy, g.Policy.AutonomyFor = autonomy, nil; manual {
@@ -118,6 +123,12 @@ func (r *incidentRun) lacking() string {
 		}
 	}
 	return ""
+}
+
+// adopting reports whether Forestall has yet to take over an endpoint of g. These run from the start, so lacking cannot tell.
+func (r *incidentRun) adopting(g groupPlan) bool {
+	adopted := slices.DeleteFunc(slices.Clone(r.State().ResourcesOf(g.ID)), func(m forestall.Resource) bool { return m.Phase != forestall.Steady })
+	return len(adopted) < len(g.Members())
 }
 
 // instances returns a group's instances, sorted by location.
