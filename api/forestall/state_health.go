@@ -17,6 +17,8 @@ const (
 	ProbeInconclusive ProbeFailure = "inconclusive"
 	// ProbeOnlySmallPackets accompanies a probe that has passed on a path that drops full-sized packets.
 	ProbeOnlySmallPackets ProbeFailure = "only_small_packets"
+	// ProbeReconnected accompanies the first pass after ProbeNoConnection, which it may replace before the agent's next report.
+	ProbeReconnected ProbeFailure = "reconnected"
 )
 
 // TimedOut reports whether the probe connected, but was not served.

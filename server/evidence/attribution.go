@@ -111,7 +111,7 @@ func (s *Store) compare(g *group, r *resource, now time.Time) bool {
 	case !m.dueSince.IsZero():
 	case !r.comparable, m.Outage == 0 && now.Sub(m.LostAt) > TTL && tested, !t.ended.IsZero() && now.Sub(t.ended) > dropAfter:
 		*t = trial{}
-	case t.began.IsZero() && m.Sum >= trialAfter && now.Sub(r.clients.lostAt) <= reportTimeout && s.covered(g, r):
+	case t.began.IsZero() && m.Sum >= s.trialDelay(g, r) && now.Sub(r.clients.lostAt) <= reportTimeout && s.covered(g, r):
 		s.beginTrial(g, r, now)
 	}
 	if t.began.IsZero() {
@@ -133,6 +133,17 @@ func (s *Store) compare(g *group, r *resource, now time.Time) bool {
 	}
 	clientsStay := servedAt.Sub(t.ended) > TTL && latest(r.clients.respondedAt, m.probedAt).Before(t.began)
 	return t.passed && (clientsStay || r.clients.lostAt.Sub(t.ended) > reportInterval*3/2)
+}
+
+// trialDelay returns how much service r loses before a trial. It is less while another instance serves all of its
+// requests, because the loss is then not a stall that all share.
+func (s *Store) trialDelay(g *group, r *resource) time.Duration {
+	if s.anyOther(g, r, func(o *resource) bool {
+		return o.service.Since.IsZero() && o.clients.respondedAt.Sub(r.service.Since) > reportInterval/2
+	}) {
+		return trialAfter / 2
+	}
+	return trialAfter
 }
 
 // beginTrial diverts r. A member that is already diverted has been compared with r, which proves nothing. Its trial

@@ -6,6 +6,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestall"
 	"github.com/forestall/forestall/internal/traffic"
+	"github.com/forestall/forestall/server/internal/served"
 	"github.com/forestall/forestall/server/scheduler"
 )
 
@@ -80,6 +81,25 @@ func TestTwoHungInstancesAreComparedWithTheStandby(t *testing.T) {
 	}
 }
 
+func TestTrialBeginsSoonerWhileAnotherInstanceServes(t *testing.T) {
+	for name, c := range map[string]struct {
+		respondedAt, lostSince time.Time
+		want                   bool
+	}{
+		"it serves":    {respondedAt: at(1), want: true},
+		"it is silent": {respondedAt: at(0)},
+		"it loses too": {respondedAt: at(1), lostSince: at(0)},
+	} {
+		s, r, other := newStore(t), &resource{reach: reach{comparable: true}}, &resource{works: true, address: "b"}
+		s.resources["a"], s.resources["b"] = r, other
+		r.service.Account, r.clients.lostAt = served.Account{Since: at(0), LostAt: at(1), Outage: time.Second, Sum: time.Second}, at(1)
+		other.clients.respondedAt, other.service.Since = c.respondedAt, c.lostSince
+		if s.compare(&group{members: []forestall.ResourceID{"a", "b"}}, r, at(1)); r.service.trial.diverts() != c.want {
+			t.Errorf("%s: diverted after a second: %t", name, !c.want)
+		}
+	}
+}
+
 func TestComparisonWaitsForTheNextRequest(t *testing.T) {
 	for responds, want := range map[bool]bool{false: true, true: false} {
 		s, r := newStore(t), &resource{reach: reach{comparable: true}}
@@ -137,6 +157,33 @@ func TestPacketLossCountsFromItsFirstMeasurement(t *testing.T) {
 	}
 	if lost := r.service.Outage; lost < 10*time.Second || lost > 15*time.Second {
 		t.Errorf("three quarters of 15 s count as %s", lost)
+	}
+}
+
+func TestLostConnectionCountsAlthoughAPassHasReplacedIt(t *testing.T) {
+	r := &resource{owner: "east-1"}
+	r.noteProbe(&forestall.Evidence{Vantage: "west-1", Failure: forestall.ProbeReconnected}, &forestall.Evidence{}, at(1))
+	if !r.link.inDoubt(at(2)) || r.link.missedAt["west-1"].IsZero() {
+		t.Errorf("another node's lost connection is unknown: %+v", r.link)
+	}
+	if r.noteProbe(&forestall.Evidence{Vantage: "east-1", Failure: forestall.ProbeReconnected}, &forestall.Evidence{}, at(2)); r.link.inDoubt(at(3)) {
+		t.Error("the link is in doubt, although the resource's own node could not connect either")
+	}
+}
+
+func TestLuckyProbeDoesNotEndAPacketLoss(t *testing.T) {
+	s, r := newStore(t), &resource{owner: "east-1"}
+	s.resources["shop-1"], s.nodes["east-1"] = r, &node{}
+	for i := range 10 {
+		seen := &scheduler.Observation{FailingFrom: []forestall.NodeID{"east-2", "west-1"}, SilentSince: at(i)}
+		if s.nodes["east-1"].reported = at(i); i%3 == 2 {
+			seen.FailingFrom, seen.PassingFrom = seen.FailingFrom[:1], seen.FailingFrom[1:]
+		}
+		s.DialedSome("shop-1", burst/2, burst, at(i))
+		s.measure("shop-1", r, seen, at(i))
+	}
+	if lost := r.service.Outage; lost < 7*time.Second {
+		t.Errorf("9 s of heavy packet loss count as an outage of %s", lost)
 	}
 }
 

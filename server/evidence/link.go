@@ -45,16 +45,17 @@ func (r *resource) noteProbe(e, previous *forestall.Evidence, now time.Time) {
 	if r.agentless && !failed && e.Measure <= quickProbe.Seconds() {
 		l.quickAt = now
 	}
-	if e.Vantage == r.owner && (!r.watched || e.Failure != forestall.ProbeNoConnection) { // a watched one may be on another host
-		if failed || e.Measure > quickProbe.Seconds() {
+	reconnected, unconnected := e.Failure == forestall.ProbeReconnected, e.Failure == forestall.ProbeNoConnection
+	if e.Vantage == r.owner && (!r.watched || !unconnected && !reconnected) { // a watched one may be on another host
+		if failed || reconnected || e.Measure > quickProbe.Seconds() {
 			l.slowAt = now
 		}
 		return
 	}
-	if failed {
+	if failed || reconnected {
 		l.miss(e.Vantage, now)
 	}
-	if (e.Failure == forestall.ProbeNoConnection) != (previous.Failure == forestall.ProbeNoConnection) {
+	if reconnected || unconnected != (previous.Failure == forestall.ProbeNoConnection) {
 		l.doubtedAt = now
 	}
 }

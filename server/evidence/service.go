@@ -70,6 +70,8 @@ func (s *Store) measure(id forestall.ResourceID, r *resource, seen *scheduler.Ob
 	}
 	reconnected := r.stamped.seen.Isolated && r.unreachableSince.IsZero() // the leader or a client may get through before the probes do
 	resumed := m.cutOff && (lost < 1 || reconnected || now.Sub(r.allFailedAt) <= reportInterval) && len(seen.PassingFrom) > 0
+	// Some probes pass even while most requests are lost to packet loss.
+	resumed = resumed && (lost < mostLost || now.Sub(r.link.lossyAt) > TTL)
 	if r.link.slowAt.After(m.linkAt) && m.droppedAt.Sub(m.Since) <= reportTimeout { // other nodes' probes were only the first to fail
 		m.linkAt = time.Time{}
 	}

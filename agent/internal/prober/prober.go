@@ -163,7 +163,7 @@ func (pr *Prober) probe(ctx context.Context, p job) {
 	target := probes.Target{Resource: p.Resource, Address: p.Address, Spec: p.Probe, Vars: vars, Group: p.Spec, CAFile: pr.cfg.CAFile, Own: p.Own}
 	defer pr.certExpiry.DeleteLabelValues(string(p.Group), string(p.Resource), p.Probe.Name)
 	var guard overrunGuard
-	inconclusive, passed := false, false
+	inconclusive, passed, unconnected := false, false, false
 	for {
 		select {
 		case <-ctx.Done():
@@ -192,6 +192,10 @@ func (pr *Prober) probe(ctx context.Context, p job) {
 			pr.cfg.Log.Warn("probe is inconclusive", "group", p.Group, "resource", p.Resource, "reason", p.Probe.Name+": "+result.Reason)
 		}
 		pr.noteExpiry(p, observer.Last(), &result)
+		if unconnected && result.Verdict == probes.Pass {
+			result.Failure = cmp.Or(result.Failure, forestall.ProbeReconnected)
+		}
+		unconnected = result.Failure == forestall.ProbeNoConnection
 		pr.verdicts.WithLabelValues(string(result.Verdict)).Inc()
 		now := time.Now().UTC()
 		if pr.cfg.Recorder != nil && !inconclusive {

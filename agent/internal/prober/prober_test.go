@@ -118,6 +118,31 @@ func TestFailureReportsWhetherTheProbeHasPassedBefore(t *testing.T) {
 	})
 }
 
+func TestPassReportsTheLostConnectionBeforeIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		pass := probes.Result{Verdict: probes.Pass}
+		refused := probes.Result{Verdict: probes.Fail, Failure: forestall.ProbeRefused}
+		lost := probes.Result{Verdict: probes.Fail, Failure: forestall.ProbeNoConnection}
+		results := []probes.Result{refused, pass, lost, pass, pass}
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		var got []forestall.ProbeFailure
+		New(Config{
+			Metrics: prometheus.NewRegistry(), Pipeline: evidence.New(evidence.Config{Node: "n"}),
+			Permit: func(forestall.GroupSpec, forestall.ProbeSpec) error { return nil },
+			Probes: map[string]probes.Probe{"tcp": func(context.Context, probes.Target) probes.Result { return results[len(got)] }},
+			Report: func(found ...forestall.Evidence) {
+				if got = append(got, verdictOnly(found, "p")[0].Failure); len(got) == len(results) {
+					cancel()
+				}
+			},
+		}).probe(ctx, job{Resource: "db-1", Probe: forestall.ProbeSpec{Name: "p", Type: "tcp"}})
+		if want := []forestall.ProbeFailure{forestall.ProbeRefused, "", forestall.ProbeNoConnection, forestall.ProbeReconnected, ""}; !slices.Equal(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	})
+}
+
 func TestProbeThatCannotRunIsReportedAsInconclusive(t *testing.T) {
 	for _, kind := range []string{"unsupported", "forbidden", "blocked"} {
 		synctest.Test(t, func(t *testing.T) {
