@@ -21,7 +21,7 @@ import (
 // TestGroupRollout replaces three instances under load: for a release, for its undo, and for a
 // bad and a good change of the spec. No request may fail.
 func TestGroupRollout(t *testing.T) {
-	t.Parallel()
+	parallelUnderLoad(t)
 	c := up(t, localcluster.Config{Agents: map[string]string{"e1": "east", "e2": "east"}})
 	dir, listen := tempDir(t), port(t)
 	for _, release := range []string{"1.0", "1.1"} {

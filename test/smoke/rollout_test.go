@@ -12,6 +12,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -26,7 +27,7 @@ import (
 // requests but passes its probes is rolled back twice: once under real traffic, and once with
 // mirrored requests, which no client notices.
 func TestRollout(t *testing.T) {
-	t.Parallel()
+	parallelUnderLoad(t)
 	c := up(t, localcluster.Config{Agents: map[string]string{"e1": "east", "e2": "east"}})
 	releases, listen := tempDir(t), port(t)
 	for release, more := range map[string]string{"1.0": "", "1.1": "", "1.2": "--slower 20ms", "1.3": "--failing 0.3"} {
@@ -154,4 +155,14 @@ func route(t *testing.T, c *localcluster.Cluster) string {
 		parts = append(parts, fmt.Sprintf("%s=%d %t", e.GetResource(), e.GetWeight(), e.GetDraining()))
 	}
 	return strings.Join(parts, " ")
+}
+
+var underLoad sync.Mutex
+
+// parallelUnderLoad is like t.Parallel, but its callers take turns. Two of them saturate two cores, and a third test then
+// starves the agents.
+func parallelUnderLoad(t *testing.T) {
+	t.Parallel()
+	underLoad.Lock()
+	t.Cleanup(underLoad.Unlock)
 }
