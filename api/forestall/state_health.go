@@ -17,7 +17,7 @@ const (
 	ProbeInconclusive ProbeFailure = "inconclusive"
 	// ProbeOnlySmallPackets accompanies a probe that has passed on a path that drops full-sized packets.
 	ProbeOnlySmallPackets ProbeFailure = "only_small_packets"
-	// ProbeReconnected accompanies the first pass after ProbeNoConnection, which it may replace before the agent's next report.
+	// ProbeReconnected marks the first pass after ProbeNoConnection. Agents report only the latest result, so the leader may miss the failure.
 	ProbeReconnected ProbeFailure = "reconnected"
 )
 

@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// A trial begins after trialAfter of lost service. It lasts for trialFor, and until the instance would have
+	// A trial begins after at most trialAfter of lost service. It lasts for trialFor, and until the instance would have
 	// lost trialLosses of its requests. It is repeated after dropAfter.
 	trialAfter, trialFor, trialLosses = 2 * time.Second, 3 * time.Second, 4
 	// backlogFor is how long a transfer that has ended explains the loss of the requests that waited behind it.
@@ -146,8 +146,8 @@ func (s *Store) trialDelay(g *group, r *resource) time.Duration {
 	return trialAfter
 }
 
-// beginTrial diverts r. A member that is already diverted has been compared with r, which proves nothing. Its trial
-// therefore begins again, if a third member can take the requests of both.
+// beginTrial diverts r. If a third member can take the requests, the running trials of other members begin again. Their
+// requests went to r, which loses requests too, so those trials would prove nothing.
 func (s *Store) beginTrial(g *group, r *resource, now time.Time) {
 	tried := []*resource{r}
 	if s.anyOther(g, r, func(other *resource) bool { return other.takesRequests() && !other.service.trial.diverts() }) {
